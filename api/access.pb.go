@@ -78,6 +78,7 @@ type Rights struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	Grants        []*Grant               `protobuf:"bytes,2,rep,name=grants,proto3" json:"grants,omitempty"`
+	Account       string                 `protobuf:"bytes,3,opt,name=account,proto3" json:"account,omitempty"` // to which file modes apply, as access.Account encodes it; empty: none
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -124,6 +125,13 @@ func (x *Rights) GetGrants() []*Grant {
 		return x.Grants
 	}
 	return nil
+}
+
+func (x *Rights) GetAccount() string {
+	if x != nil {
+		return x.Account
+	}
+	return ""
 }
 
 type GetPassRequest struct {
@@ -1101,10 +1109,11 @@ const file_access_proto_rawDesc = "" +
 	"\faccess.proto\x12\vmillrace.v1\"1\n" +
 	"\x05Grant\x12\x14\n" +
 	"\x05level\x18\x01 \x01(\rR\x05level\x12\x12\n" +
-	"\x04path\x18\x02 \x01(\fR\x04path\"H\n" +
+	"\x04path\x18\x02 \x01(\fR\x04path\"b\n" +
 	"\x06Rights\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12*\n" +
-	"\x06grants\x18\x02 \x03(\v2\x12.millrace.v1.GrantR\x06grants\"\x10\n" +
+	"\x06grants\x18\x02 \x03(\v2\x12.millrace.v1.GrantR\x06grants\x12\x18\n" +
+	"\aaccount\x18\x03 \x01(\tR\aaccount\"\x10\n" +
 	"\x0eGetPassRequest\"~\n" +
 	"\fGetPassReply\x12\x12\n" +
 	"\x04pass\x18\x01 \x01(\fR\x04pass\x12\x19\n" +

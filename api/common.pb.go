@@ -95,6 +95,7 @@ type Entry struct {
 	Marker        bool   `protobuf:"varint,93,opt,name=marker,proto3" json:"marker,omitempty"`                                // of a directory: it stands for the object that marks it
 	StorageClass  string `protobuf:"bytes,94,opt,name=storage_class,json=storageClass,proto3" json:"storage_class,omitempty"` // of an object, unless it is STANDARD
 	WriteBack     bool   `protobuf:"varint,95,opt,name=write_back,json=writeBack,proto3" json:"write_back,omitempty"`         // of directories too: a tree lies over its under-store
+	Restricted    bool   `protobuf:"varint,96,opt,name=restricted,proto3" json:"restricted,omitempty"`                        // modes may close the file to some users, so a gateway asks again for each
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -255,6 +256,13 @@ func (x *Entry) GetWriteBack() bool {
 	return false
 }
 
+func (x *Entry) GetRestricted() bool {
+	if x != nil {
+		return x.Restricted
+	}
+	return false
+}
+
 // UFSMount binds a path of the namespace to an under-store.
 type UFSMount struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -266,6 +274,7 @@ type UFSMount struct {
 	Freshness     string                 `protobuf:"bytes,6,opt,name=freshness,proto3" json:"freshness,omitempty"` // "ttl", "never", "always"
 	TtlMs         int64                  `protobuf:"varint,7,opt,name=ttl_ms,json=ttlMs,proto3" json:"ttl_ms,omitempty"`
 	WriteBack     bool                   `protobuf:"varint,8,opt,name=write_back,json=writeBack,proto3" json:"write_back,omitempty"` // a tree lies over it: it has write=back, or had it and the tree is not empty yet
+	Indexed       bool                   `protobuf:"varint,9,opt,name=indexed,proto3" json:"indexed,omitempty"`                      // its bucket has an attribute index
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -352,6 +361,13 @@ func (x *UFSMount) GetTtlMs() int64 {
 func (x *UFSMount) GetWriteBack() bool {
 	if x != nil {
 		return x.WriteBack
+	}
+	return false
+}
+
+func (x *UFSMount) GetIndexed() bool {
+	if x != nil {
+		return x.Indexed
 	}
 	return false
 }
@@ -1788,7 +1804,7 @@ var File_common_proto protoreflect.FileDescriptor
 
 const file_common_proto_rawDesc = "" +
 	"\n" +
-	"\fcommon.proto\x12\vmillrace.v1\"\x8c\x04\n" +
+	"\fcommon.proto\x12\vmillrace.v1\"\xac\x04\n" +
 	"\x05Entry\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\fR\x04path\x12)\n" +
 	"\x04type\x18\x02 \x01(\x0e2\x15.millrace.v1.FileTypeR\x04type\x12\x12\n" +
@@ -1812,7 +1828,10 @@ const file_common_proto_rawDesc = "" +
 	"\x06marker\x18] \x01(\bR\x06marker\x12#\n" +
 	"\rstorage_class\x18^ \x01(\tR\fstorageClass\x12\x1d\n" +
 	"\n" +
-	"write_back\x18_ \x01(\bR\twriteBack\"\xad\x02\n" +
+	"write_back\x18_ \x01(\bR\twriteBack\x12\x1e\n" +
+	"\n" +
+	"restricted\x18` \x01(\bR\n" +
+	"restricted\"\xc7\x02\n" +
 	"\bUFSMount\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
 	"\x04path\x18\x02 \x01(\fR\x04path\x12\x10\n" +
@@ -1823,7 +1842,8 @@ const file_common_proto_rawDesc = "" +
 	"\tfreshness\x18\x06 \x01(\tR\tfreshness\x12\x15\n" +
 	"\x06ttl_ms\x18\a \x01(\x03R\x05ttlMs\x12\x1d\n" +
 	"\n" +
-	"write_back\x18\b \x01(\bR\twriteBack\x1a:\n" +
+	"write_back\x18\b \x01(\bR\twriteBack\x12\x18\n" +
+	"\aindexed\x18\t \x01(\bR\aindexed\x1a:\n" +
 	"\fOptionsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"Q\n" +

@@ -204,6 +204,7 @@ type CopyTarget struct {
 	// The time of that file, if differs rests on it alone and the source's metadata may have this time.
 	OldMtimeNs    *int64 `protobuf:"varint,7,opt,name=old_mtime_ns,json=oldMtimeNs,proto3,oneof" json:"old_mtime_ns,omitempty"`
 	KeepOld       bool   `protobuf:"varint,8,opt,name=keep_old,json=keepOld,proto3" json:"keep_old,omitempty"` // that file is not replaced: unless it is unchanged, the item fails as "exists"
+	Account       string `protobuf:"bytes,9,opt,name=account,proto3" json:"account,omitempty"`                 // of the job, as in Rights
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -292,6 +293,13 @@ func (x *CopyTarget) GetKeepOld() bool {
 		return x.KeepOld
 	}
 	return false
+}
+
+func (x *CopyTarget) GetAccount() string {
+	if x != nil {
+		return x.Account
+	}
+	return ""
 }
 
 type ReadManifestRequest struct {
@@ -498,7 +506,7 @@ const file_copy_proto_rawDesc = "" +
 	"\brecorded\x18\x04 \x01(\bR\brecorded\x12/\n" +
 	"\x06target\x18\x05 \x01(\v2\x17.millrace.v1.CopyTargetR\x06target\x12\x16\n" +
 	"\x06object\x18\x06 \x01(\bR\x06object\x12\x14\n" +
-	"\x05newer\x18\a \x01(\bR\x05newer\"\xfb\x01\n" +
+	"\x05newer\x18\a \x01(\bR\x05newer\"\x95\x02\n" +
 	"\n" +
 	"CopyTarget\x12\x19\n" +
 	"\bmount_id\x18\x01 \x01(\x04R\amountId\x12\x12\n" +
@@ -509,7 +517,8 @@ const file_copy_proto_rawDesc = "" +
 	"\adiffers\x18\x06 \x01(\bR\adiffers\x12%\n" +
 	"\fold_mtime_ns\x18\a \x01(\x03H\x00R\n" +
 	"oldMtimeNs\x88\x01\x01\x12\x19\n" +
-	"\bkeep_old\x18\b \x01(\bR\akeepOldB\x0f\n" +
+	"\bkeep_old\x18\b \x01(\bR\akeepOld\x12\x18\n" +
+	"\aaccount\x18\t \x01(\tR\aaccountB\x0f\n" +
 	"\r_old_mtime_ns\"E\n" +
 	"\x13ReadManifestRequest\x12\x16\n" +
 	"\x06ticket\x18\x01 \x01(\fR\x06ticket\x12\x16\n" +

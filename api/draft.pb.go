@@ -122,6 +122,7 @@ type DraftRequest struct {
 	// draft with those of other writers, unless it is not strict and so replaces the content.
 	Inode         uint64 `protobuf:"varint,19,opt,name=inode,proto3" json:"inode,omitempty"`
 	Through       bool   `protobuf:"varint,20,opt,name=through,proto3" json:"through,omitempty"` // under write-back: the file goes straight to the under-store, and tag is the object's
+	Account       string `protobuf:"bytes,21,opt,name=account,proto3" json:"account,omitempty"`  // for whom a gateway writes, as in Rights
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -294,6 +295,13 @@ func (x *DraftRequest) GetThrough() bool {
 		return x.Through
 	}
 	return false
+}
+
+func (x *DraftRequest) GetAccount() string {
+	if x != nil {
+		return x.Account
+	}
+	return ""
 }
 
 // DraftCommit is how a draft is to be committed.
@@ -621,7 +629,7 @@ var File_draft_proto protoreflect.FileDescriptor
 
 const file_draft_proto_rawDesc = "" +
 	"\n" +
-	"\vdraft.proto\x12\vmillrace.v1\x1a\fcommon.proto\"\x97\x05\n" +
+	"\vdraft.proto\x12\vmillrace.v1\x1a\fcommon.proto\"\xb1\x05\n" +
 	"\fDraftRequest\x12$\n" +
 	"\x02op\x18\x01 \x01(\x0e2\x14.millrace.v1.DraftOpR\x02op\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\tR\x02id\x12\x19\n" +
@@ -646,7 +654,8 @@ const file_draft_proto_rawDesc = "" +
 	"\n" +
 	"single_put\x18\x12 \x01(\bR\tsinglePut\x12\x14\n" +
 	"\x05inode\x18\x13 \x01(\x04R\x05inode\x12\x18\n" +
-	"\athrough\x18\x14 \x01(\bR\athrough\x1a:\n" +
+	"\athrough\x18\x14 \x01(\bR\athrough\x12\x18\n" +
+	"\aaccount\x18\x15 \x01(\tR\aaccount\x1a:\n" +
 	"\fHeadersEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01\"\x97\x02\n" +

@@ -21,6 +21,102 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+type AuthorizeTicketRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Account       string                 `protobuf:"bytes,1,opt,name=account,proto3" json:"account,omitempty"` // as in Rights
+	Ticket        []byte                 `protobuf:"bytes,2,opt,name=ticket,proto3" json:"ticket,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AuthorizeTicketRequest) Reset() {
+	*x = AuthorizeTicketRequest{}
+	mi := &file_master_proto_msgTypes[0]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AuthorizeTicketRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AuthorizeTicketRequest) ProtoMessage() {}
+
+func (x *AuthorizeTicketRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_master_proto_msgTypes[0]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AuthorizeTicketRequest.ProtoReflect.Descriptor instead.
+func (*AuthorizeTicketRequest) Descriptor() ([]byte, []int) {
+	return file_master_proto_rawDescGZIP(), []int{0}
+}
+
+func (x *AuthorizeTicketRequest) GetAccount() string {
+	if x != nil {
+		return x.Account
+	}
+	return ""
+}
+
+func (x *AuthorizeTicketRequest) GetTicket() []byte {
+	if x != nil {
+		return x.Ticket
+	}
+	return nil
+}
+
+type AuthorizeTicketReply struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Key           []byte                 `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"` // with which this leader signs the tickets of that mount
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AuthorizeTicketReply) Reset() {
+	*x = AuthorizeTicketReply{}
+	mi := &file_master_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AuthorizeTicketReply) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AuthorizeTicketReply) ProtoMessage() {}
+
+func (x *AuthorizeTicketReply) ProtoReflect() protoreflect.Message {
+	mi := &file_master_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AuthorizeTicketReply.ProtoReflect.Descriptor instead.
+func (*AuthorizeTicketReply) Descriptor() ([]byte, []int) {
+	return file_master_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *AuthorizeTicketReply) GetKey() []byte {
+	if x != nil {
+		return x.Key
+	}
+	return nil
+}
+
 type ExpireRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Path          []byte                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`
@@ -31,7 +127,7 @@ type ExpireRequest struct {
 
 func (x *ExpireRequest) Reset() {
 	*x = ExpireRequest{}
-	mi := &file_master_proto_msgTypes[0]
+	mi := &file_master_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -43,7 +139,7 @@ func (x *ExpireRequest) String() string {
 func (*ExpireRequest) ProtoMessage() {}
 
 func (x *ExpireRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[0]
+	mi := &file_master_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -56,7 +152,7 @@ func (x *ExpireRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExpireRequest.ProtoReflect.Descriptor instead.
 func (*ExpireRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{0}
+	return file_master_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *ExpireRequest) GetPath() []byte {
@@ -81,7 +177,7 @@ type ExpireReply struct {
 
 func (x *ExpireReply) Reset() {
 	*x = ExpireReply{}
-	mi := &file_master_proto_msgTypes[1]
+	mi := &file_master_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -93,7 +189,7 @@ func (x *ExpireReply) String() string {
 func (*ExpireReply) ProtoMessage() {}
 
 func (x *ExpireReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[1]
+	mi := &file_master_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -106,7 +202,7 @@ func (x *ExpireReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExpireReply.ProtoReflect.Descriptor instead.
 func (*ExpireReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{1}
+	return file_master_proto_rawDescGZIP(), []int{3}
 }
 
 type StatRequest struct {
@@ -127,7 +223,7 @@ type StatRequest struct {
 
 func (x *StatRequest) Reset() {
 	*x = StatRequest{}
-	mi := &file_master_proto_msgTypes[2]
+	mi := &file_master_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -139,7 +235,7 @@ func (x *StatRequest) String() string {
 func (*StatRequest) ProtoMessage() {}
 
 func (x *StatRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[2]
+	mi := &file_master_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -152,7 +248,7 @@ func (x *StatRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatRequest.ProtoReflect.Descriptor instead.
 func (*StatRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{2}
+	return file_master_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *StatRequest) GetPath() []byte {
@@ -215,7 +311,7 @@ type StatReply struct {
 
 func (x *StatReply) Reset() {
 	*x = StatReply{}
-	mi := &file_master_proto_msgTypes[3]
+	mi := &file_master_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -227,7 +323,7 @@ func (x *StatReply) String() string {
 func (*StatReply) ProtoMessage() {}
 
 func (x *StatReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[3]
+	mi := &file_master_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -240,7 +336,7 @@ func (x *StatReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatReply.ProtoReflect.Descriptor instead.
 func (*StatReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{3}
+	return file_master_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *StatReply) GetEntry() *Entry {
@@ -291,7 +387,7 @@ type ListRequest struct {
 
 func (x *ListRequest) Reset() {
 	*x = ListRequest{}
-	mi := &file_master_proto_msgTypes[4]
+	mi := &file_master_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -303,7 +399,7 @@ func (x *ListRequest) String() string {
 func (*ListRequest) ProtoMessage() {}
 
 func (x *ListRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[4]
+	mi := &file_master_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -316,7 +412,7 @@ func (x *ListRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRequest.ProtoReflect.Descriptor instead.
 func (*ListRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{4}
+	return file_master_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *ListRequest) GetPath() []byte {
@@ -416,7 +512,7 @@ type ListPart struct {
 
 func (x *ListPart) Reset() {
 	*x = ListPart{}
-	mi := &file_master_proto_msgTypes[5]
+	mi := &file_master_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -428,7 +524,7 @@ func (x *ListPart) String() string {
 func (*ListPart) ProtoMessage() {}
 
 func (x *ListPart) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[5]
+	mi := &file_master_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -441,7 +537,7 @@ func (x *ListPart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListPart.ProtoReflect.Descriptor instead.
 func (*ListPart) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{5}
+	return file_master_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *ListPart) GetPrefix() []byte {
@@ -483,7 +579,7 @@ type ListReply struct {
 
 func (x *ListReply) Reset() {
 	*x = ListReply{}
-	mi := &file_master_proto_msgTypes[6]
+	mi := &file_master_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -495,7 +591,7 @@ func (x *ListReply) String() string {
 func (*ListReply) ProtoMessage() {}
 
 func (x *ListReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[6]
+	mi := &file_master_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -508,7 +604,7 @@ func (x *ListReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListReply.ProtoReflect.Descriptor instead.
 func (*ListReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{6}
+	return file_master_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *ListReply) GetEntries() []*Entry {
@@ -575,7 +671,7 @@ type LeftOut struct {
 
 func (x *LeftOut) Reset() {
 	*x = LeftOut{}
-	mi := &file_master_proto_msgTypes[7]
+	mi := &file_master_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -587,7 +683,7 @@ func (x *LeftOut) String() string {
 func (*LeftOut) ProtoMessage() {}
 
 func (x *LeftOut) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[7]
+	mi := &file_master_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -600,7 +696,7 @@ func (x *LeftOut) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeftOut.ProtoReflect.Descriptor instead.
 func (*LeftOut) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{7}
+	return file_master_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *LeftOut) GetPath() []byte {
@@ -640,7 +736,7 @@ type LocateRequest struct {
 
 func (x *LocateRequest) Reset() {
 	*x = LocateRequest{}
-	mi := &file_master_proto_msgTypes[8]
+	mi := &file_master_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -652,7 +748,7 @@ func (x *LocateRequest) String() string {
 func (*LocateRequest) ProtoMessage() {}
 
 func (x *LocateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[8]
+	mi := &file_master_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -665,7 +761,7 @@ func (x *LocateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LocateRequest.ProtoReflect.Descriptor instead.
 func (*LocateRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{8}
+	return file_master_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *LocateRequest) GetPath() []byte {
@@ -686,7 +782,7 @@ type BlockLocation struct {
 
 func (x *BlockLocation) Reset() {
 	*x = BlockLocation{}
-	mi := &file_master_proto_msgTypes[9]
+	mi := &file_master_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -698,7 +794,7 @@ func (x *BlockLocation) String() string {
 func (*BlockLocation) ProtoMessage() {}
 
 func (x *BlockLocation) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[9]
+	mi := &file_master_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -711,7 +807,7 @@ func (x *BlockLocation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BlockLocation.ProtoReflect.Descriptor instead.
 func (*BlockLocation) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{9}
+	return file_master_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *BlockLocation) GetIndex() uint32 {
@@ -745,7 +841,7 @@ type LocateReply struct {
 
 func (x *LocateReply) Reset() {
 	*x = LocateReply{}
-	mi := &file_master_proto_msgTypes[10]
+	mi := &file_master_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -757,7 +853,7 @@ func (x *LocateReply) String() string {
 func (*LocateReply) ProtoMessage() {}
 
 func (x *LocateReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[10]
+	mi := &file_master_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -770,7 +866,7 @@ func (x *LocateReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LocateReply.ProtoReflect.Descriptor instead.
 func (*LocateReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{10}
+	return file_master_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *LocateReply) GetEntry() *Entry {
@@ -798,7 +894,7 @@ type UsageRequest struct {
 
 func (x *UsageRequest) Reset() {
 	*x = UsageRequest{}
-	mi := &file_master_proto_msgTypes[11]
+	mi := &file_master_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -810,7 +906,7 @@ func (x *UsageRequest) String() string {
 func (*UsageRequest) ProtoMessage() {}
 
 func (x *UsageRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[11]
+	mi := &file_master_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -823,7 +919,7 @@ func (x *UsageRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UsageRequest.ProtoReflect.Descriptor instead.
 func (*UsageRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{11}
+	return file_master_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *UsageRequest) GetPath() []byte {
@@ -865,7 +961,7 @@ type UsageReply struct {
 
 func (x *UsageReply) Reset() {
 	*x = UsageReply{}
-	mi := &file_master_proto_msgTypes[12]
+	mi := &file_master_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -877,7 +973,7 @@ func (x *UsageReply) String() string {
 func (*UsageReply) ProtoMessage() {}
 
 func (x *UsageReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[12]
+	mi := &file_master_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -890,7 +986,7 @@ func (x *UsageReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UsageReply.ProtoReflect.Descriptor instead.
 func (*UsageReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{12}
+	return file_master_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *UsageReply) GetFiles() int64 {
@@ -965,7 +1061,7 @@ type FreeRequest struct {
 
 func (x *FreeRequest) Reset() {
 	*x = FreeRequest{}
-	mi := &file_master_proto_msgTypes[13]
+	mi := &file_master_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -977,7 +1073,7 @@ func (x *FreeRequest) String() string {
 func (*FreeRequest) ProtoMessage() {}
 
 func (x *FreeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[13]
+	mi := &file_master_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -990,7 +1086,7 @@ func (x *FreeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FreeRequest.ProtoReflect.Descriptor instead.
 func (*FreeRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{13}
+	return file_master_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *FreeRequest) GetPath() []byte {
@@ -1010,7 +1106,7 @@ type FreeReply struct {
 
 func (x *FreeReply) Reset() {
 	*x = FreeReply{}
-	mi := &file_master_proto_msgTypes[14]
+	mi := &file_master_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1022,7 +1118,7 @@ func (x *FreeReply) String() string {
 func (*FreeReply) ProtoMessage() {}
 
 func (x *FreeReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[14]
+	mi := &file_master_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1035,7 +1131,7 @@ func (x *FreeReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FreeReply.ProtoReflect.Descriptor instead.
 func (*FreeReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{14}
+	return file_master_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *FreeReply) GetFreedBytes() int64 {
@@ -1064,7 +1160,7 @@ type AddUFSRequest struct {
 
 func (x *AddUFSRequest) Reset() {
 	*x = AddUFSRequest{}
-	mi := &file_master_proto_msgTypes[15]
+	mi := &file_master_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1076,7 +1172,7 @@ func (x *AddUFSRequest) String() string {
 func (*AddUFSRequest) ProtoMessage() {}
 
 func (x *AddUFSRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[15]
+	mi := &file_master_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1089,7 +1185,7 @@ func (x *AddUFSRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddUFSRequest.ProtoReflect.Descriptor instead.
 func (*AddUFSRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{15}
+	return file_master_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *AddUFSRequest) GetPath() []byte {
@@ -1130,7 +1226,7 @@ type AddUFSReply struct {
 
 func (x *AddUFSReply) Reset() {
 	*x = AddUFSReply{}
-	mi := &file_master_proto_msgTypes[16]
+	mi := &file_master_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1142,7 +1238,7 @@ func (x *AddUFSReply) String() string {
 func (*AddUFSReply) ProtoMessage() {}
 
 func (x *AddUFSReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[16]
+	mi := &file_master_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1155,7 +1251,7 @@ func (x *AddUFSReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddUFSReply.ProtoReflect.Descriptor instead.
 func (*AddUFSReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{16}
+	return file_master_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *AddUFSReply) GetMount() *UFSMount {
@@ -1180,7 +1276,7 @@ type ListUFSRequest struct {
 
 func (x *ListUFSRequest) Reset() {
 	*x = ListUFSRequest{}
-	mi := &file_master_proto_msgTypes[17]
+	mi := &file_master_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1192,7 +1288,7 @@ func (x *ListUFSRequest) String() string {
 func (*ListUFSRequest) ProtoMessage() {}
 
 func (x *ListUFSRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[17]
+	mi := &file_master_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1205,7 +1301,7 @@ func (x *ListUFSRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListUFSRequest.ProtoReflect.Descriptor instead.
 func (*ListUFSRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{17}
+	return file_master_proto_rawDescGZIP(), []int{19}
 }
 
 type ListUFSReply struct {
@@ -1217,7 +1313,7 @@ type ListUFSReply struct {
 
 func (x *ListUFSReply) Reset() {
 	*x = ListUFSReply{}
-	mi := &file_master_proto_msgTypes[18]
+	mi := &file_master_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1229,7 +1325,7 @@ func (x *ListUFSReply) String() string {
 func (*ListUFSReply) ProtoMessage() {}
 
 func (x *ListUFSReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[18]
+	mi := &file_master_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1242,7 +1338,7 @@ func (x *ListUFSReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListUFSReply.ProtoReflect.Descriptor instead.
 func (*ListUFSReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{18}
+	return file_master_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *ListUFSReply) GetMounts() *Mounts {
@@ -1265,7 +1361,7 @@ type RemoveUFSRequest struct {
 
 func (x *RemoveUFSRequest) Reset() {
 	*x = RemoveUFSRequest{}
-	mi := &file_master_proto_msgTypes[19]
+	mi := &file_master_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1277,7 +1373,7 @@ func (x *RemoveUFSRequest) String() string {
 func (*RemoveUFSRequest) ProtoMessage() {}
 
 func (x *RemoveUFSRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[19]
+	mi := &file_master_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1290,7 +1386,7 @@ func (x *RemoveUFSRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveUFSRequest.ProtoReflect.Descriptor instead.
 func (*RemoveUFSRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{19}
+	return file_master_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *RemoveUFSRequest) GetPath() []byte {
@@ -1324,7 +1420,7 @@ type RemoveUFSReply struct {
 
 func (x *RemoveUFSReply) Reset() {
 	*x = RemoveUFSReply{}
-	mi := &file_master_proto_msgTypes[20]
+	mi := &file_master_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1336,7 +1432,7 @@ func (x *RemoveUFSReply) String() string {
 func (*RemoveUFSReply) ProtoMessage() {}
 
 func (x *RemoveUFSReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[20]
+	mi := &file_master_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1349,7 +1445,7 @@ func (x *RemoveUFSReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveUFSReply.ProtoReflect.Descriptor instead.
 func (*RemoveUFSReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{20}
+	return file_master_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *RemoveUFSReply) GetFreedFiles() int64 {
@@ -1377,7 +1473,7 @@ type SetUFSRequest struct {
 
 func (x *SetUFSRequest) Reset() {
 	*x = SetUFSRequest{}
-	mi := &file_master_proto_msgTypes[21]
+	mi := &file_master_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1389,7 +1485,7 @@ func (x *SetUFSRequest) String() string {
 func (*SetUFSRequest) ProtoMessage() {}
 
 func (x *SetUFSRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[21]
+	mi := &file_master_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1402,7 +1498,7 @@ func (x *SetUFSRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetUFSRequest.ProtoReflect.Descriptor instead.
 func (*SetUFSRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{21}
+	return file_master_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *SetUFSRequest) GetPath() []byte {
@@ -1437,7 +1533,7 @@ type SetUFSReply struct {
 
 func (x *SetUFSReply) Reset() {
 	*x = SetUFSReply{}
-	mi := &file_master_proto_msgTypes[22]
+	mi := &file_master_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1449,7 +1545,7 @@ func (x *SetUFSReply) String() string {
 func (*SetUFSReply) ProtoMessage() {}
 
 func (x *SetUFSReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[22]
+	mi := &file_master_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1462,7 +1558,7 @@ func (x *SetUFSReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetUFSReply.ProtoReflect.Descriptor instead.
 func (*SetUFSReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{22}
+	return file_master_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *SetUFSReply) GetMount() *UFSMount {
@@ -1496,7 +1592,7 @@ type CheckUFSRequest struct {
 
 func (x *CheckUFSRequest) Reset() {
 	*x = CheckUFSRequest{}
-	mi := &file_master_proto_msgTypes[23]
+	mi := &file_master_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1508,7 +1604,7 @@ func (x *CheckUFSRequest) String() string {
 func (*CheckUFSRequest) ProtoMessage() {}
 
 func (x *CheckUFSRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[23]
+	mi := &file_master_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1521,7 +1617,7 @@ func (x *CheckUFSRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckUFSRequest.ProtoReflect.Descriptor instead.
 func (*CheckUFSRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{23}
+	return file_master_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *CheckUFSRequest) GetMount() []byte {
@@ -1547,7 +1643,7 @@ type CheckUFSReply struct {
 
 func (x *CheckUFSReply) Reset() {
 	*x = CheckUFSReply{}
-	mi := &file_master_proto_msgTypes[24]
+	mi := &file_master_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1559,7 +1655,7 @@ func (x *CheckUFSReply) String() string {
 func (*CheckUFSReply) ProtoMessage() {}
 
 func (x *CheckUFSReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[24]
+	mi := &file_master_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1572,7 +1668,7 @@ func (x *CheckUFSReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckUFSReply.ProtoReflect.Descriptor instead.
 func (*CheckUFSReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{24}
+	return file_master_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *CheckUFSReply) GetTroubles() []*UFSTrouble {
@@ -1590,7 +1686,7 @@ type StatusRequest struct {
 
 func (x *StatusRequest) Reset() {
 	*x = StatusRequest{}
-	mi := &file_master_proto_msgTypes[25]
+	mi := &file_master_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1602,7 +1698,7 @@ func (x *StatusRequest) String() string {
 func (*StatusRequest) ProtoMessage() {}
 
 func (x *StatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[25]
+	mi := &file_master_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1615,7 +1711,7 @@ func (x *StatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusRequest.ProtoReflect.Descriptor instead.
 func (*StatusRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{25}
+	return file_master_proto_rawDescGZIP(), []int{27}
 }
 
 type MasterInfo struct {
@@ -1631,7 +1727,7 @@ type MasterInfo struct {
 
 func (x *MasterInfo) Reset() {
 	*x = MasterInfo{}
-	mi := &file_master_proto_msgTypes[26]
+	mi := &file_master_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1643,7 +1739,7 @@ func (x *MasterInfo) String() string {
 func (*MasterInfo) ProtoMessage() {}
 
 func (x *MasterInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[26]
+	mi := &file_master_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1656,7 +1752,7 @@ func (x *MasterInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MasterInfo.ProtoReflect.Descriptor instead.
 func (*MasterInfo) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{26}
+	return file_master_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *MasterInfo) GetId() string {
@@ -1722,7 +1818,7 @@ type StatusReply struct {
 
 func (x *StatusReply) Reset() {
 	*x = StatusReply{}
-	mi := &file_master_proto_msgTypes[27]
+	mi := &file_master_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1734,7 +1830,7 @@ func (x *StatusReply) String() string {
 func (*StatusReply) ProtoMessage() {}
 
 func (x *StatusReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[27]
+	mi := &file_master_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1747,7 +1843,7 @@ func (x *StatusReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusReply.ProtoReflect.Descriptor instead.
 func (*StatusReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{27}
+	return file_master_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *StatusReply) GetClusterId() string {
@@ -1875,7 +1971,7 @@ type BuildCount struct {
 
 func (x *BuildCount) Reset() {
 	*x = BuildCount{}
-	mi := &file_master_proto_msgTypes[28]
+	mi := &file_master_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1887,7 +1983,7 @@ func (x *BuildCount) String() string {
 func (*BuildCount) ProtoMessage() {}
 
 func (x *BuildCount) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[28]
+	mi := &file_master_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1900,7 +1996,7 @@ func (x *BuildCount) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BuildCount.ProtoReflect.Descriptor instead.
 func (*BuildCount) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{28}
+	return file_master_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *BuildCount) GetVersion() string {
@@ -1943,7 +2039,7 @@ type UsedFeature struct {
 
 func (x *UsedFeature) Reset() {
 	*x = UsedFeature{}
-	mi := &file_master_proto_msgTypes[29]
+	mi := &file_master_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1955,7 +2051,7 @@ func (x *UsedFeature) String() string {
 func (*UsedFeature) ProtoMessage() {}
 
 func (x *UsedFeature) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[29]
+	mi := &file_master_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1968,7 +2064,7 @@ func (x *UsedFeature) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UsedFeature.ProtoReflect.Descriptor instead.
 func (*UsedFeature) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{29}
+	return file_master_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *UsedFeature) GetName() string {
@@ -2004,7 +2100,7 @@ type MountLeftOut struct {
 
 func (x *MountLeftOut) Reset() {
 	*x = MountLeftOut{}
-	mi := &file_master_proto_msgTypes[30]
+	mi := &file_master_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2016,7 +2112,7 @@ func (x *MountLeftOut) String() string {
 func (*MountLeftOut) ProtoMessage() {}
 
 func (x *MountLeftOut) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[30]
+	mi := &file_master_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2029,7 +2125,7 @@ func (x *MountLeftOut) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MountLeftOut.ProtoReflect.Descriptor instead.
 func (*MountLeftOut) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{30}
+	return file_master_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *MountLeftOut) GetMount() []byte {
@@ -2061,7 +2157,7 @@ type WatchRequest struct {
 
 func (x *WatchRequest) Reset() {
 	*x = WatchRequest{}
-	mi := &file_master_proto_msgTypes[31]
+	mi := &file_master_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2073,7 +2169,7 @@ func (x *WatchRequest) String() string {
 func (*WatchRequest) ProtoMessage() {}
 
 func (x *WatchRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[31]
+	mi := &file_master_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2086,7 +2182,7 @@ func (x *WatchRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchRequest.ProtoReflect.Descriptor instead.
 func (*WatchRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{31}
+	return file_master_proto_rawDescGZIP(), []int{33}
 }
 
 type Membership struct {
@@ -2103,7 +2199,7 @@ type Membership struct {
 
 func (x *Membership) Reset() {
 	*x = Membership{}
-	mi := &file_master_proto_msgTypes[32]
+	mi := &file_master_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2115,7 +2211,7 @@ func (x *Membership) String() string {
 func (*Membership) ProtoMessage() {}
 
 func (x *Membership) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[32]
+	mi := &file_master_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2128,7 +2224,7 @@ func (x *Membership) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Membership.ProtoReflect.Descriptor instead.
 func (*Membership) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{32}
+	return file_master_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *Membership) GetClusterId() string {
@@ -2187,7 +2283,7 @@ type HotBlock struct {
 
 func (x *HotBlock) Reset() {
 	*x = HotBlock{}
-	mi := &file_master_proto_msgTypes[33]
+	mi := &file_master_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2199,7 +2295,7 @@ func (x *HotBlock) String() string {
 func (*HotBlock) ProtoMessage() {}
 
 func (x *HotBlock) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[33]
+	mi := &file_master_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2212,7 +2308,7 @@ func (x *HotBlock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HotBlock.ProtoReflect.Descriptor instead.
 func (*HotBlock) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{33}
+	return file_master_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *HotBlock) GetFileId() []byte {
@@ -2251,7 +2347,7 @@ type ReportClientRequest struct {
 
 func (x *ReportClientRequest) Reset() {
 	*x = ReportClientRequest{}
-	mi := &file_master_proto_msgTypes[34]
+	mi := &file_master_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2263,7 +2359,7 @@ func (x *ReportClientRequest) String() string {
 func (*ReportClientRequest) ProtoMessage() {}
 
 func (x *ReportClientRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[34]
+	mi := &file_master_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2276,7 +2372,7 @@ func (x *ReportClientRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportClientRequest.ProtoReflect.Descriptor instead.
 func (*ReportClientRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{34}
+	return file_master_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *ReportClientRequest) GetClientId() string {
@@ -2340,7 +2436,7 @@ type MountPlace struct {
 
 func (x *MountPlace) Reset() {
 	*x = MountPlace{}
-	mi := &file_master_proto_msgTypes[35]
+	mi := &file_master_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2352,7 +2448,7 @@ func (x *MountPlace) String() string {
 func (*MountPlace) ProtoMessage() {}
 
 func (x *MountPlace) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[35]
+	mi := &file_master_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2365,7 +2461,7 @@ func (x *MountPlace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MountPlace.ProtoReflect.Descriptor instead.
 func (*MountPlace) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{35}
+	return file_master_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *MountPlace) GetHost() string {
@@ -2406,7 +2502,7 @@ type Gateway struct {
 
 func (x *Gateway) Reset() {
 	*x = Gateway{}
-	mi := &file_master_proto_msgTypes[36]
+	mi := &file_master_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2418,7 +2514,7 @@ func (x *Gateway) String() string {
 func (*Gateway) ProtoMessage() {}
 
 func (x *Gateway) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[36]
+	mi := &file_master_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2431,7 +2527,7 @@ func (x *Gateway) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Gateway.ProtoReflect.Descriptor instead.
 func (*Gateway) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{36}
+	return file_master_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *Gateway) GetHost() string {
@@ -2491,7 +2587,7 @@ type ReportClientReply struct {
 
 func (x *ReportClientReply) Reset() {
 	*x = ReportClientReply{}
-	mi := &file_master_proto_msgTypes[37]
+	mi := &file_master_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2503,7 +2599,7 @@ func (x *ReportClientReply) String() string {
 func (*ReportClientReply) ProtoMessage() {}
 
 func (x *ReportClientReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[37]
+	mi := &file_master_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2516,7 +2612,7 @@ func (x *ReportClientReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportClientReply.ProtoReflect.Descriptor instead.
 func (*ReportClientReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{37}
+	return file_master_proto_rawDescGZIP(), []int{39}
 }
 
 type RegisterRequest struct {
@@ -2533,7 +2629,7 @@ type RegisterRequest struct {
 
 func (x *RegisterRequest) Reset() {
 	*x = RegisterRequest{}
-	mi := &file_master_proto_msgTypes[38]
+	mi := &file_master_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2545,7 +2641,7 @@ func (x *RegisterRequest) String() string {
 func (*RegisterRequest) ProtoMessage() {}
 
 func (x *RegisterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[38]
+	mi := &file_master_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2558,7 +2654,7 @@ func (x *RegisterRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterRequest.ProtoReflect.Descriptor instead.
 func (*RegisterRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{38}
+	return file_master_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *RegisterRequest) GetWorkerId() string {
@@ -2615,7 +2711,7 @@ type RegisterReply struct {
 
 func (x *RegisterReply) Reset() {
 	*x = RegisterReply{}
-	mi := &file_master_proto_msgTypes[39]
+	mi := &file_master_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2627,7 +2723,7 @@ func (x *RegisterReply) String() string {
 func (*RegisterReply) ProtoMessage() {}
 
 func (x *RegisterReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[39]
+	mi := &file_master_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2640,7 +2736,7 @@ func (x *RegisterReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterReply.ProtoReflect.Descriptor instead.
 func (*RegisterReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{39}
+	return file_master_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *RegisterReply) GetClusterId() string {
@@ -2692,7 +2788,7 @@ type HeartbeatRequest struct {
 
 func (x *HeartbeatRequest) Reset() {
 	*x = HeartbeatRequest{}
-	mi := &file_master_proto_msgTypes[40]
+	mi := &file_master_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2704,7 +2800,7 @@ func (x *HeartbeatRequest) String() string {
 func (*HeartbeatRequest) ProtoMessage() {}
 
 func (x *HeartbeatRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[40]
+	mi := &file_master_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2717,7 +2813,7 @@ func (x *HeartbeatRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeartbeatRequest.ProtoReflect.Descriptor instead.
 func (*HeartbeatRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{40}
+	return file_master_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *HeartbeatRequest) GetWorkerId() string {
@@ -2823,7 +2919,7 @@ type BlockHeat struct {
 
 func (x *BlockHeat) Reset() {
 	*x = BlockHeat{}
-	mi := &file_master_proto_msgTypes[41]
+	mi := &file_master_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2835,7 +2931,7 @@ func (x *BlockHeat) String() string {
 func (*BlockHeat) ProtoMessage() {}
 
 func (x *BlockHeat) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[41]
+	mi := &file_master_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2848,7 +2944,7 @@ func (x *BlockHeat) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BlockHeat.ProtoReflect.Descriptor instead.
 func (*BlockHeat) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{41}
+	return file_master_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *BlockHeat) GetFileId() []byte {
@@ -2888,7 +2984,7 @@ type HeartbeatReply struct {
 
 func (x *HeartbeatReply) Reset() {
 	*x = HeartbeatReply{}
-	mi := &file_master_proto_msgTypes[42]
+	mi := &file_master_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2900,7 +2996,7 @@ func (x *HeartbeatReply) String() string {
 func (*HeartbeatReply) ProtoMessage() {}
 
 func (x *HeartbeatReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[42]
+	mi := &file_master_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2913,7 +3009,7 @@ func (x *HeartbeatReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeartbeatReply.ProtoReflect.Descriptor instead.
 func (*HeartbeatReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{42}
+	return file_master_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *HeartbeatReply) GetRegistered() bool {
@@ -2983,7 +3079,7 @@ type MasterAddress struct {
 
 func (x *MasterAddress) Reset() {
 	*x = MasterAddress{}
-	mi := &file_master_proto_msgTypes[43]
+	mi := &file_master_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2995,7 +3091,7 @@ func (x *MasterAddress) String() string {
 func (*MasterAddress) ProtoMessage() {}
 
 func (x *MasterAddress) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[43]
+	mi := &file_master_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3008,7 +3104,7 @@ func (x *MasterAddress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MasterAddress.ProtoReflect.Descriptor instead.
 func (*MasterAddress) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{43}
+	return file_master_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *MasterAddress) GetId() string {
@@ -3047,7 +3143,7 @@ type ReportBlocksRequest struct {
 
 func (x *ReportBlocksRequest) Reset() {
 	*x = ReportBlocksRequest{}
-	mi := &file_master_proto_msgTypes[44]
+	mi := &file_master_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3059,7 +3155,7 @@ func (x *ReportBlocksRequest) String() string {
 func (*ReportBlocksRequest) ProtoMessage() {}
 
 func (x *ReportBlocksRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[44]
+	mi := &file_master_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3072,7 +3168,7 @@ func (x *ReportBlocksRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportBlocksRequest.ProtoReflect.Descriptor instead.
 func (*ReportBlocksRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{44}
+	return file_master_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *ReportBlocksRequest) GetWorkerId() string {
@@ -3140,7 +3236,7 @@ type ReportBlocksReply struct {
 
 func (x *ReportBlocksReply) Reset() {
 	*x = ReportBlocksReply{}
-	mi := &file_master_proto_msgTypes[45]
+	mi := &file_master_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3152,7 +3248,7 @@ func (x *ReportBlocksReply) String() string {
 func (*ReportBlocksReply) ProtoMessage() {}
 
 func (x *ReportBlocksReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[45]
+	mi := &file_master_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3165,7 +3261,7 @@ func (x *ReportBlocksReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportBlocksReply.ProtoReflect.Descriptor instead.
 func (*ReportBlocksReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{45}
+	return file_master_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *ReportBlocksReply) GetNeedFull() bool {
@@ -3179,7 +3275,12 @@ var File_master_proto protoreflect.FileDescriptor
 
 const file_master_proto_rawDesc = "" +
 	"\n" +
-	"\fmaster.proto\x12\vmillrace.v1\x1a\faccess.proto\x1a\fcommon.proto\x1a\fhealth.proto\x1a\vrules.proto\"A\n" +
+	"\fmaster.proto\x12\vmillrace.v1\x1a\faccess.proto\x1a\fcommon.proto\x1a\fhealth.proto\x1a\vrules.proto\"J\n" +
+	"\x16AuthorizeTicketRequest\x12\x18\n" +
+	"\aaccount\x18\x01 \x01(\tR\aaccount\x12\x16\n" +
+	"\x06ticket\x18\x02 \x01(\fR\x06ticket\"(\n" +
+	"\x14AuthorizeTicketReply\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\fR\x03key\"A\n" +
 	"\rExpireRequest\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\fR\x04path\x12\x1c\n" +
 	"\trecursive\x18\x02 \x01(\bR\trecursive\"\r\n" +
@@ -3452,14 +3553,15 @@ const file_master_proto_rawDesc = "" +
 	"\x06cached\x18\a \x03(\x06R\x06cached\x12\x12\n" +
 	"\x04gone\x18\b \x03(\x06R\x04gone\"0\n" +
 	"\x11ReportBlocksReply\x12\x1b\n" +
-	"\tneed_full\x18\x01 \x01(\bR\bneedFull2\xff\x02\n" +
+	"\tneed_full\x18\x01 \x01(\bR\bneedFull2\xda\x03\n" +
 	"\x10NamespaceService\x128\n" +
 	"\x04Stat\x12\x18.millrace.v1.StatRequest\x1a\x16.millrace.v1.StatReply\x12:\n" +
 	"\x04List\x12\x18.millrace.v1.ListRequest\x1a\x16.millrace.v1.ListReply0\x01\x12>\n" +
 	"\x06Locate\x12\x1a.millrace.v1.LocateRequest\x1a\x18.millrace.v1.LocateReply\x12;\n" +
 	"\x05Usage\x12\x19.millrace.v1.UsageRequest\x1a\x17.millrace.v1.UsageReply\x128\n" +
 	"\x04Free\x12\x18.millrace.v1.FreeRequest\x1a\x16.millrace.v1.FreeReply\x12>\n" +
-	"\x06Expire\x12\x1a.millrace.v1.ExpireRequest\x1a\x18.millrace.v1.ExpireReply2\x98\x02\n" +
+	"\x06Expire\x12\x1a.millrace.v1.ExpireRequest\x1a\x18.millrace.v1.ExpireReply\x12Y\n" +
+	"\x0fAuthorizeTicket\x12#.millrace.v1.AuthorizeTicketRequest\x1a!.millrace.v1.AuthorizeTicketReply2\x98\x02\n" +
 	"\n" +
 	"UFSService\x12>\n" +
 	"\x06AddUFS\x12\x1a.millrace.v1.AddUFSRequest\x1a\x18.millrace.v1.AddUFSReply\x12A\n" +
@@ -3488,160 +3590,164 @@ func file_master_proto_rawDescGZIP() []byte {
 	return file_master_proto_rawDescData
 }
 
-var file_master_proto_msgTypes = make([]protoimpl.MessageInfo, 49)
+var file_master_proto_msgTypes = make([]protoimpl.MessageInfo, 51)
 var file_master_proto_goTypes = []any{
-	(*ExpireRequest)(nil),       // 0: millrace.v1.ExpireRequest
-	(*ExpireReply)(nil),         // 1: millrace.v1.ExpireReply
-	(*StatRequest)(nil),         // 2: millrace.v1.StatRequest
-	(*StatReply)(nil),           // 3: millrace.v1.StatReply
-	(*ListRequest)(nil),         // 4: millrace.v1.ListRequest
-	(*ListPart)(nil),            // 5: millrace.v1.ListPart
-	(*ListReply)(nil),           // 6: millrace.v1.ListReply
-	(*LeftOut)(nil),             // 7: millrace.v1.LeftOut
-	(*LocateRequest)(nil),       // 8: millrace.v1.LocateRequest
-	(*BlockLocation)(nil),       // 9: millrace.v1.BlockLocation
-	(*LocateReply)(nil),         // 10: millrace.v1.LocateReply
-	(*UsageRequest)(nil),        // 11: millrace.v1.UsageRequest
-	(*UsageReply)(nil),          // 12: millrace.v1.UsageReply
-	(*FreeRequest)(nil),         // 13: millrace.v1.FreeRequest
-	(*FreeReply)(nil),           // 14: millrace.v1.FreeReply
-	(*AddUFSRequest)(nil),       // 15: millrace.v1.AddUFSRequest
-	(*AddUFSReply)(nil),         // 16: millrace.v1.AddUFSReply
-	(*ListUFSRequest)(nil),      // 17: millrace.v1.ListUFSRequest
-	(*ListUFSReply)(nil),        // 18: millrace.v1.ListUFSReply
-	(*RemoveUFSRequest)(nil),    // 19: millrace.v1.RemoveUFSRequest
-	(*RemoveUFSReply)(nil),      // 20: millrace.v1.RemoveUFSReply
-	(*SetUFSRequest)(nil),       // 21: millrace.v1.SetUFSRequest
-	(*SetUFSReply)(nil),         // 22: millrace.v1.SetUFSReply
-	(*CheckUFSRequest)(nil),     // 23: millrace.v1.CheckUFSRequest
-	(*CheckUFSReply)(nil),       // 24: millrace.v1.CheckUFSReply
-	(*StatusRequest)(nil),       // 25: millrace.v1.StatusRequest
-	(*MasterInfo)(nil),          // 26: millrace.v1.MasterInfo
-	(*StatusReply)(nil),         // 27: millrace.v1.StatusReply
-	(*BuildCount)(nil),          // 28: millrace.v1.BuildCount
-	(*UsedFeature)(nil),         // 29: millrace.v1.UsedFeature
-	(*MountLeftOut)(nil),        // 30: millrace.v1.MountLeftOut
-	(*WatchRequest)(nil),        // 31: millrace.v1.WatchRequest
-	(*Membership)(nil),          // 32: millrace.v1.Membership
-	(*HotBlock)(nil),            // 33: millrace.v1.HotBlock
-	(*ReportClientRequest)(nil), // 34: millrace.v1.ReportClientRequest
-	(*MountPlace)(nil),          // 35: millrace.v1.MountPlace
-	(*Gateway)(nil),             // 36: millrace.v1.Gateway
-	(*ReportClientReply)(nil),   // 37: millrace.v1.ReportClientReply
-	(*RegisterRequest)(nil),     // 38: millrace.v1.RegisterRequest
-	(*RegisterReply)(nil),       // 39: millrace.v1.RegisterReply
-	(*HeartbeatRequest)(nil),    // 40: millrace.v1.HeartbeatRequest
-	(*BlockHeat)(nil),           // 41: millrace.v1.BlockHeat
-	(*HeartbeatReply)(nil),      // 42: millrace.v1.HeartbeatReply
-	(*MasterAddress)(nil),       // 43: millrace.v1.MasterAddress
-	(*ReportBlocksRequest)(nil), // 44: millrace.v1.ReportBlocksRequest
-	(*ReportBlocksReply)(nil),   // 45: millrace.v1.ReportBlocksReply
-	nil,                         // 46: millrace.v1.AddUFSRequest.OptionsEntry
-	nil,                         // 47: millrace.v1.SetUFSRequest.OptionsEntry
-	nil,                         // 48: millrace.v1.StatusReply.WorkerCountersEntry
-	(*Entry)(nil),               // 49: millrace.v1.Entry
-	(*UFSMount)(nil),            // 50: millrace.v1.UFSMount
-	(*Mounts)(nil),              // 51: millrace.v1.Mounts
-	(*UFSTrouble)(nil),          // 52: millrace.v1.UFSTrouble
-	(*WorkerInfo)(nil),          // 53: millrace.v1.WorkerInfo
-	(*Counters)(nil),            // 54: millrace.v1.Counters
-	(*RuleStatus)(nil),          // 55: millrace.v1.RuleStatus
-	(*MemberSecurity)(nil),      // 56: millrace.v1.MemberSecurity
-	(*NativeHealth)(nil),        // 57: millrace.v1.NativeHealth
-	(*Placement)(nil),           // 58: millrace.v1.Placement
-	(*Build)(nil),               // 59: millrace.v1.Build
-	(*WorkerAddresses)(nil),     // 60: millrace.v1.WorkerAddresses
-	(*Rules)(nil),               // 61: millrace.v1.Rules
-	(*Tier)(nil),                // 62: millrace.v1.Tier
+	(*AuthorizeTicketRequest)(nil), // 0: millrace.v1.AuthorizeTicketRequest
+	(*AuthorizeTicketReply)(nil),   // 1: millrace.v1.AuthorizeTicketReply
+	(*ExpireRequest)(nil),          // 2: millrace.v1.ExpireRequest
+	(*ExpireReply)(nil),            // 3: millrace.v1.ExpireReply
+	(*StatRequest)(nil),            // 4: millrace.v1.StatRequest
+	(*StatReply)(nil),              // 5: millrace.v1.StatReply
+	(*ListRequest)(nil),            // 6: millrace.v1.ListRequest
+	(*ListPart)(nil),               // 7: millrace.v1.ListPart
+	(*ListReply)(nil),              // 8: millrace.v1.ListReply
+	(*LeftOut)(nil),                // 9: millrace.v1.LeftOut
+	(*LocateRequest)(nil),          // 10: millrace.v1.LocateRequest
+	(*BlockLocation)(nil),          // 11: millrace.v1.BlockLocation
+	(*LocateReply)(nil),            // 12: millrace.v1.LocateReply
+	(*UsageRequest)(nil),           // 13: millrace.v1.UsageRequest
+	(*UsageReply)(nil),             // 14: millrace.v1.UsageReply
+	(*FreeRequest)(nil),            // 15: millrace.v1.FreeRequest
+	(*FreeReply)(nil),              // 16: millrace.v1.FreeReply
+	(*AddUFSRequest)(nil),          // 17: millrace.v1.AddUFSRequest
+	(*AddUFSReply)(nil),            // 18: millrace.v1.AddUFSReply
+	(*ListUFSRequest)(nil),         // 19: millrace.v1.ListUFSRequest
+	(*ListUFSReply)(nil),           // 20: millrace.v1.ListUFSReply
+	(*RemoveUFSRequest)(nil),       // 21: millrace.v1.RemoveUFSRequest
+	(*RemoveUFSReply)(nil),         // 22: millrace.v1.RemoveUFSReply
+	(*SetUFSRequest)(nil),          // 23: millrace.v1.SetUFSRequest
+	(*SetUFSReply)(nil),            // 24: millrace.v1.SetUFSReply
+	(*CheckUFSRequest)(nil),        // 25: millrace.v1.CheckUFSRequest
+	(*CheckUFSReply)(nil),          // 26: millrace.v1.CheckUFSReply
+	(*StatusRequest)(nil),          // 27: millrace.v1.StatusRequest
+	(*MasterInfo)(nil),             // 28: millrace.v1.MasterInfo
+	(*StatusReply)(nil),            // 29: millrace.v1.StatusReply
+	(*BuildCount)(nil),             // 30: millrace.v1.BuildCount
+	(*UsedFeature)(nil),            // 31: millrace.v1.UsedFeature
+	(*MountLeftOut)(nil),           // 32: millrace.v1.MountLeftOut
+	(*WatchRequest)(nil),           // 33: millrace.v1.WatchRequest
+	(*Membership)(nil),             // 34: millrace.v1.Membership
+	(*HotBlock)(nil),               // 35: millrace.v1.HotBlock
+	(*ReportClientRequest)(nil),    // 36: millrace.v1.ReportClientRequest
+	(*MountPlace)(nil),             // 37: millrace.v1.MountPlace
+	(*Gateway)(nil),                // 38: millrace.v1.Gateway
+	(*ReportClientReply)(nil),      // 39: millrace.v1.ReportClientReply
+	(*RegisterRequest)(nil),        // 40: millrace.v1.RegisterRequest
+	(*RegisterReply)(nil),          // 41: millrace.v1.RegisterReply
+	(*HeartbeatRequest)(nil),       // 42: millrace.v1.HeartbeatRequest
+	(*BlockHeat)(nil),              // 43: millrace.v1.BlockHeat
+	(*HeartbeatReply)(nil),         // 44: millrace.v1.HeartbeatReply
+	(*MasterAddress)(nil),          // 45: millrace.v1.MasterAddress
+	(*ReportBlocksRequest)(nil),    // 46: millrace.v1.ReportBlocksRequest
+	(*ReportBlocksReply)(nil),      // 47: millrace.v1.ReportBlocksReply
+	nil,                            // 48: millrace.v1.AddUFSRequest.OptionsEntry
+	nil,                            // 49: millrace.v1.SetUFSRequest.OptionsEntry
+	nil,                            // 50: millrace.v1.StatusReply.WorkerCountersEntry
+	(*Entry)(nil),                  // 51: millrace.v1.Entry
+	(*UFSMount)(nil),               // 52: millrace.v1.UFSMount
+	(*Mounts)(nil),                 // 53: millrace.v1.Mounts
+	(*UFSTrouble)(nil),             // 54: millrace.v1.UFSTrouble
+	(*WorkerInfo)(nil),             // 55: millrace.v1.WorkerInfo
+	(*Counters)(nil),               // 56: millrace.v1.Counters
+	(*RuleStatus)(nil),             // 57: millrace.v1.RuleStatus
+	(*MemberSecurity)(nil),         // 58: millrace.v1.MemberSecurity
+	(*NativeHealth)(nil),           // 59: millrace.v1.NativeHealth
+	(*Placement)(nil),              // 60: millrace.v1.Placement
+	(*Build)(nil),                  // 61: millrace.v1.Build
+	(*WorkerAddresses)(nil),        // 62: millrace.v1.WorkerAddresses
+	(*Rules)(nil),                  // 63: millrace.v1.Rules
+	(*Tier)(nil),                   // 64: millrace.v1.Tier
 }
 var file_master_proto_depIdxs = []int32{
-	49, // 0: millrace.v1.StatReply.entry:type_name -> millrace.v1.Entry
-	5,  // 1: millrace.v1.ListRequest.part:type_name -> millrace.v1.ListPart
-	49, // 2: millrace.v1.ListReply.entries:type_name -> millrace.v1.Entry
-	7,  // 3: millrace.v1.ListReply.left_out:type_name -> millrace.v1.LeftOut
-	49, // 4: millrace.v1.LocateReply.entry:type_name -> millrace.v1.Entry
-	9,  // 5: millrace.v1.LocateReply.blocks:type_name -> millrace.v1.BlockLocation
-	7,  // 6: millrace.v1.UsageReply.left_out:type_name -> millrace.v1.LeftOut
-	46, // 7: millrace.v1.AddUFSRequest.options:type_name -> millrace.v1.AddUFSRequest.OptionsEntry
-	50, // 8: millrace.v1.AddUFSReply.mount:type_name -> millrace.v1.UFSMount
-	51, // 9: millrace.v1.ListUFSReply.mounts:type_name -> millrace.v1.Mounts
-	47, // 10: millrace.v1.SetUFSRequest.options:type_name -> millrace.v1.SetUFSRequest.OptionsEntry
-	50, // 11: millrace.v1.SetUFSReply.mount:type_name -> millrace.v1.UFSMount
-	52, // 12: millrace.v1.CheckUFSReply.troubles:type_name -> millrace.v1.UFSTrouble
-	26, // 13: millrace.v1.StatusReply.masters:type_name -> millrace.v1.MasterInfo
-	53, // 14: millrace.v1.StatusReply.workers:type_name -> millrace.v1.WorkerInfo
-	51, // 15: millrace.v1.StatusReply.mounts:type_name -> millrace.v1.Mounts
-	54, // 16: millrace.v1.StatusReply.counters:type_name -> millrace.v1.Counters
-	28, // 17: millrace.v1.StatusReply.builds:type_name -> millrace.v1.BuildCount
-	29, // 18: millrace.v1.StatusReply.features:type_name -> millrace.v1.UsedFeature
-	30, // 19: millrace.v1.StatusReply.left_out:type_name -> millrace.v1.MountLeftOut
-	52, // 20: millrace.v1.StatusReply.ufs_troubles:type_name -> millrace.v1.UFSTrouble
-	36, // 21: millrace.v1.StatusReply.gateways:type_name -> millrace.v1.Gateway
-	55, // 22: millrace.v1.StatusReply.rules:type_name -> millrace.v1.RuleStatus
-	56, // 23: millrace.v1.StatusReply.security:type_name -> millrace.v1.MemberSecurity
-	48, // 24: millrace.v1.StatusReply.worker_counters:type_name -> millrace.v1.StatusReply.WorkerCountersEntry
-	57, // 25: millrace.v1.StatusReply.native:type_name -> millrace.v1.NativeHealth
-	7,  // 26: millrace.v1.MountLeftOut.names:type_name -> millrace.v1.LeftOut
-	58, // 27: millrace.v1.Membership.placement:type_name -> millrace.v1.Placement
-	53, // 28: millrace.v1.Membership.workers:type_name -> millrace.v1.WorkerInfo
-	33, // 29: millrace.v1.Membership.hot:type_name -> millrace.v1.HotBlock
-	54, // 30: millrace.v1.ReportClientRequest.counters:type_name -> millrace.v1.Counters
-	59, // 31: millrace.v1.ReportClientRequest.build:type_name -> millrace.v1.Build
-	36, // 32: millrace.v1.ReportClientRequest.gateway:type_name -> millrace.v1.Gateway
-	35, // 33: millrace.v1.ReportClientRequest.mount:type_name -> millrace.v1.MountPlace
-	60, // 34: millrace.v1.RegisterRequest.addresses:type_name -> millrace.v1.WorkerAddresses
-	59, // 35: millrace.v1.RegisterRequest.build:type_name -> millrace.v1.Build
-	58, // 36: millrace.v1.RegisterReply.placement:type_name -> millrace.v1.Placement
-	51, // 37: millrace.v1.RegisterReply.mounts:type_name -> millrace.v1.Mounts
-	61, // 38: millrace.v1.RegisterReply.rules:type_name -> millrace.v1.Rules
-	60, // 39: millrace.v1.HeartbeatRequest.addresses:type_name -> millrace.v1.WorkerAddresses
-	62, // 40: millrace.v1.HeartbeatRequest.tiers:type_name -> millrace.v1.Tier
-	54, // 41: millrace.v1.HeartbeatRequest.counters:type_name -> millrace.v1.Counters
-	41, // 42: millrace.v1.HeartbeatRequest.hottest:type_name -> millrace.v1.BlockHeat
-	59, // 43: millrace.v1.HeartbeatRequest.build:type_name -> millrace.v1.Build
-	52, // 44: millrace.v1.HeartbeatRequest.ufs_troubles:type_name -> millrace.v1.UFSTrouble
-	56, // 45: millrace.v1.HeartbeatRequest.security:type_name -> millrace.v1.MemberSecurity
-	51, // 46: millrace.v1.HeartbeatReply.mounts:type_name -> millrace.v1.Mounts
-	58, // 47: millrace.v1.HeartbeatReply.placement:type_name -> millrace.v1.Placement
-	43, // 48: millrace.v1.HeartbeatReply.masters:type_name -> millrace.v1.MasterAddress
-	61, // 49: millrace.v1.HeartbeatReply.rules:type_name -> millrace.v1.Rules
-	54, // 50: millrace.v1.StatusReply.WorkerCountersEntry.value:type_name -> millrace.v1.Counters
-	2,  // 51: millrace.v1.NamespaceService.Stat:input_type -> millrace.v1.StatRequest
-	4,  // 52: millrace.v1.NamespaceService.List:input_type -> millrace.v1.ListRequest
-	8,  // 53: millrace.v1.NamespaceService.Locate:input_type -> millrace.v1.LocateRequest
-	11, // 54: millrace.v1.NamespaceService.Usage:input_type -> millrace.v1.UsageRequest
-	13, // 55: millrace.v1.NamespaceService.Free:input_type -> millrace.v1.FreeRequest
-	0,  // 56: millrace.v1.NamespaceService.Expire:input_type -> millrace.v1.ExpireRequest
-	15, // 57: millrace.v1.UFSService.AddUFS:input_type -> millrace.v1.AddUFSRequest
-	17, // 58: millrace.v1.UFSService.ListUFS:input_type -> millrace.v1.ListUFSRequest
-	19, // 59: millrace.v1.UFSService.RemoveUFS:input_type -> millrace.v1.RemoveUFSRequest
-	21, // 60: millrace.v1.UFSService.SetUFS:input_type -> millrace.v1.SetUFSRequest
-	25, // 61: millrace.v1.ClusterService.Status:input_type -> millrace.v1.StatusRequest
-	31, // 62: millrace.v1.ClusterService.Watch:input_type -> millrace.v1.WatchRequest
-	23, // 63: millrace.v1.ClusterService.CheckUFS:input_type -> millrace.v1.CheckUFSRequest
-	34, // 64: millrace.v1.ClusterService.ReportClient:input_type -> millrace.v1.ReportClientRequest
-	38, // 65: millrace.v1.WorkerRegistryService.Register:input_type -> millrace.v1.RegisterRequest
-	40, // 66: millrace.v1.WorkerRegistryService.Heartbeat:input_type -> millrace.v1.HeartbeatRequest
-	44, // 67: millrace.v1.WorkerRegistryService.ReportBlocks:input_type -> millrace.v1.ReportBlocksRequest
-	3,  // 68: millrace.v1.NamespaceService.Stat:output_type -> millrace.v1.StatReply
-	6,  // 69: millrace.v1.NamespaceService.List:output_type -> millrace.v1.ListReply
-	10, // 70: millrace.v1.NamespaceService.Locate:output_type -> millrace.v1.LocateReply
-	12, // 71: millrace.v1.NamespaceService.Usage:output_type -> millrace.v1.UsageReply
-	14, // 72: millrace.v1.NamespaceService.Free:output_type -> millrace.v1.FreeReply
-	1,  // 73: millrace.v1.NamespaceService.Expire:output_type -> millrace.v1.ExpireReply
-	16, // 74: millrace.v1.UFSService.AddUFS:output_type -> millrace.v1.AddUFSReply
-	18, // 75: millrace.v1.UFSService.ListUFS:output_type -> millrace.v1.ListUFSReply
-	20, // 76: millrace.v1.UFSService.RemoveUFS:output_type -> millrace.v1.RemoveUFSReply
-	22, // 77: millrace.v1.UFSService.SetUFS:output_type -> millrace.v1.SetUFSReply
-	27, // 78: millrace.v1.ClusterService.Status:output_type -> millrace.v1.StatusReply
-	32, // 79: millrace.v1.ClusterService.Watch:output_type -> millrace.v1.Membership
-	24, // 80: millrace.v1.ClusterService.CheckUFS:output_type -> millrace.v1.CheckUFSReply
-	37, // 81: millrace.v1.ClusterService.ReportClient:output_type -> millrace.v1.ReportClientReply
-	39, // 82: millrace.v1.WorkerRegistryService.Register:output_type -> millrace.v1.RegisterReply
-	42, // 83: millrace.v1.WorkerRegistryService.Heartbeat:output_type -> millrace.v1.HeartbeatReply
-	45, // 84: millrace.v1.WorkerRegistryService.ReportBlocks:output_type -> millrace.v1.ReportBlocksReply
-	68, // [68:85] is the sub-list for method output_type
-	51, // [51:68] is the sub-list for method input_type
+	51, // 0: millrace.v1.StatReply.entry:type_name -> millrace.v1.Entry
+	7,  // 1: millrace.v1.ListRequest.part:type_name -> millrace.v1.ListPart
+	51, // 2: millrace.v1.ListReply.entries:type_name -> millrace.v1.Entry
+	9,  // 3: millrace.v1.ListReply.left_out:type_name -> millrace.v1.LeftOut
+	51, // 4: millrace.v1.LocateReply.entry:type_name -> millrace.v1.Entry
+	11, // 5: millrace.v1.LocateReply.blocks:type_name -> millrace.v1.BlockLocation
+	9,  // 6: millrace.v1.UsageReply.left_out:type_name -> millrace.v1.LeftOut
+	48, // 7: millrace.v1.AddUFSRequest.options:type_name -> millrace.v1.AddUFSRequest.OptionsEntry
+	52, // 8: millrace.v1.AddUFSReply.mount:type_name -> millrace.v1.UFSMount
+	53, // 9: millrace.v1.ListUFSReply.mounts:type_name -> millrace.v1.Mounts
+	49, // 10: millrace.v1.SetUFSRequest.options:type_name -> millrace.v1.SetUFSRequest.OptionsEntry
+	52, // 11: millrace.v1.SetUFSReply.mount:type_name -> millrace.v1.UFSMount
+	54, // 12: millrace.v1.CheckUFSReply.troubles:type_name -> millrace.v1.UFSTrouble
+	28, // 13: millrace.v1.StatusReply.masters:type_name -> millrace.v1.MasterInfo
+	55, // 14: millrace.v1.StatusReply.workers:type_name -> millrace.v1.WorkerInfo
+	53, // 15: millrace.v1.StatusReply.mounts:type_name -> millrace.v1.Mounts
+	56, // 16: millrace.v1.StatusReply.counters:type_name -> millrace.v1.Counters
+	30, // 17: millrace.v1.StatusReply.builds:type_name -> millrace.v1.BuildCount
+	31, // 18: millrace.v1.StatusReply.features:type_name -> millrace.v1.UsedFeature
+	32, // 19: millrace.v1.StatusReply.left_out:type_name -> millrace.v1.MountLeftOut
+	54, // 20: millrace.v1.StatusReply.ufs_troubles:type_name -> millrace.v1.UFSTrouble
+	38, // 21: millrace.v1.StatusReply.gateways:type_name -> millrace.v1.Gateway
+	57, // 22: millrace.v1.StatusReply.rules:type_name -> millrace.v1.RuleStatus
+	58, // 23: millrace.v1.StatusReply.security:type_name -> millrace.v1.MemberSecurity
+	50, // 24: millrace.v1.StatusReply.worker_counters:type_name -> millrace.v1.StatusReply.WorkerCountersEntry
+	59, // 25: millrace.v1.StatusReply.native:type_name -> millrace.v1.NativeHealth
+	9,  // 26: millrace.v1.MountLeftOut.names:type_name -> millrace.v1.LeftOut
+	60, // 27: millrace.v1.Membership.placement:type_name -> millrace.v1.Placement
+	55, // 28: millrace.v1.Membership.workers:type_name -> millrace.v1.WorkerInfo
+	35, // 29: millrace.v1.Membership.hot:type_name -> millrace.v1.HotBlock
+	56, // 30: millrace.v1.ReportClientRequest.counters:type_name -> millrace.v1.Counters
+	61, // 31: millrace.v1.ReportClientRequest.build:type_name -> millrace.v1.Build
+	38, // 32: millrace.v1.ReportClientRequest.gateway:type_name -> millrace.v1.Gateway
+	37, // 33: millrace.v1.ReportClientRequest.mount:type_name -> millrace.v1.MountPlace
+	62, // 34: millrace.v1.RegisterRequest.addresses:type_name -> millrace.v1.WorkerAddresses
+	61, // 35: millrace.v1.RegisterRequest.build:type_name -> millrace.v1.Build
+	60, // 36: millrace.v1.RegisterReply.placement:type_name -> millrace.v1.Placement
+	53, // 37: millrace.v1.RegisterReply.mounts:type_name -> millrace.v1.Mounts
+	63, // 38: millrace.v1.RegisterReply.rules:type_name -> millrace.v1.Rules
+	62, // 39: millrace.v1.HeartbeatRequest.addresses:type_name -> millrace.v1.WorkerAddresses
+	64, // 40: millrace.v1.HeartbeatRequest.tiers:type_name -> millrace.v1.Tier
+	56, // 41: millrace.v1.HeartbeatRequest.counters:type_name -> millrace.v1.Counters
+	43, // 42: millrace.v1.HeartbeatRequest.hottest:type_name -> millrace.v1.BlockHeat
+	61, // 43: millrace.v1.HeartbeatRequest.build:type_name -> millrace.v1.Build
+	54, // 44: millrace.v1.HeartbeatRequest.ufs_troubles:type_name -> millrace.v1.UFSTrouble
+	58, // 45: millrace.v1.HeartbeatRequest.security:type_name -> millrace.v1.MemberSecurity
+	53, // 46: millrace.v1.HeartbeatReply.mounts:type_name -> millrace.v1.Mounts
+	60, // 47: millrace.v1.HeartbeatReply.placement:type_name -> millrace.v1.Placement
+	45, // 48: millrace.v1.HeartbeatReply.masters:type_name -> millrace.v1.MasterAddress
+	63, // 49: millrace.v1.HeartbeatReply.rules:type_name -> millrace.v1.Rules
+	56, // 50: millrace.v1.StatusReply.WorkerCountersEntry.value:type_name -> millrace.v1.Counters
+	4,  // 51: millrace.v1.NamespaceService.Stat:input_type -> millrace.v1.StatRequest
+	6,  // 52: millrace.v1.NamespaceService.List:input_type -> millrace.v1.ListRequest
+	10, // 53: millrace.v1.NamespaceService.Locate:input_type -> millrace.v1.LocateRequest
+	13, // 54: millrace.v1.NamespaceService.Usage:input_type -> millrace.v1.UsageRequest
+	15, // 55: millrace.v1.NamespaceService.Free:input_type -> millrace.v1.FreeRequest
+	2,  // 56: millrace.v1.NamespaceService.Expire:input_type -> millrace.v1.ExpireRequest
+	0,  // 57: millrace.v1.NamespaceService.AuthorizeTicket:input_type -> millrace.v1.AuthorizeTicketRequest
+	17, // 58: millrace.v1.UFSService.AddUFS:input_type -> millrace.v1.AddUFSRequest
+	19, // 59: millrace.v1.UFSService.ListUFS:input_type -> millrace.v1.ListUFSRequest
+	21, // 60: millrace.v1.UFSService.RemoveUFS:input_type -> millrace.v1.RemoveUFSRequest
+	23, // 61: millrace.v1.UFSService.SetUFS:input_type -> millrace.v1.SetUFSRequest
+	27, // 62: millrace.v1.ClusterService.Status:input_type -> millrace.v1.StatusRequest
+	33, // 63: millrace.v1.ClusterService.Watch:input_type -> millrace.v1.WatchRequest
+	25, // 64: millrace.v1.ClusterService.CheckUFS:input_type -> millrace.v1.CheckUFSRequest
+	36, // 65: millrace.v1.ClusterService.ReportClient:input_type -> millrace.v1.ReportClientRequest
+	40, // 66: millrace.v1.WorkerRegistryService.Register:input_type -> millrace.v1.RegisterRequest
+	42, // 67: millrace.v1.WorkerRegistryService.Heartbeat:input_type -> millrace.v1.HeartbeatRequest
+	46, // 68: millrace.v1.WorkerRegistryService.ReportBlocks:input_type -> millrace.v1.ReportBlocksRequest
+	5,  // 69: millrace.v1.NamespaceService.Stat:output_type -> millrace.v1.StatReply
+	8,  // 70: millrace.v1.NamespaceService.List:output_type -> millrace.v1.ListReply
+	12, // 71: millrace.v1.NamespaceService.Locate:output_type -> millrace.v1.LocateReply
+	14, // 72: millrace.v1.NamespaceService.Usage:output_type -> millrace.v1.UsageReply
+	16, // 73: millrace.v1.NamespaceService.Free:output_type -> millrace.v1.FreeReply
+	3,  // 74: millrace.v1.NamespaceService.Expire:output_type -> millrace.v1.ExpireReply
+	1,  // 75: millrace.v1.NamespaceService.AuthorizeTicket:output_type -> millrace.v1.AuthorizeTicketReply
+	18, // 76: millrace.v1.UFSService.AddUFS:output_type -> millrace.v1.AddUFSReply
+	20, // 77: millrace.v1.UFSService.ListUFS:output_type -> millrace.v1.ListUFSReply
+	22, // 78: millrace.v1.UFSService.RemoveUFS:output_type -> millrace.v1.RemoveUFSReply
+	24, // 79: millrace.v1.UFSService.SetUFS:output_type -> millrace.v1.SetUFSReply
+	29, // 80: millrace.v1.ClusterService.Status:output_type -> millrace.v1.StatusReply
+	34, // 81: millrace.v1.ClusterService.Watch:output_type -> millrace.v1.Membership
+	26, // 82: millrace.v1.ClusterService.CheckUFS:output_type -> millrace.v1.CheckUFSReply
+	39, // 83: millrace.v1.ClusterService.ReportClient:output_type -> millrace.v1.ReportClientReply
+	41, // 84: millrace.v1.WorkerRegistryService.Register:output_type -> millrace.v1.RegisterReply
+	44, // 85: millrace.v1.WorkerRegistryService.Heartbeat:output_type -> millrace.v1.HeartbeatReply
+	47, // 86: millrace.v1.WorkerRegistryService.ReportBlocks:output_type -> millrace.v1.ReportBlocksReply
+	69, // [69:87] is the sub-list for method output_type
+	51, // [51:69] is the sub-list for method input_type
 	51, // [51:51] is the sub-list for extension type_name
 	51, // [51:51] is the sub-list for extension extendee
 	0,  // [0:51] is the sub-list for field type_name
@@ -3662,7 +3768,7 @@ func file_master_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_master_proto_rawDesc), len(file_master_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   49,
+			NumMessages:   51,
 			NumExtensions: 0,
 			NumServices:   4,
 		},

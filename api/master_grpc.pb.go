@@ -19,12 +19,13 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	NamespaceService_Stat_FullMethodName   = "/millrace.v1.NamespaceService/Stat"
-	NamespaceService_List_FullMethodName   = "/millrace.v1.NamespaceService/List"
-	NamespaceService_Locate_FullMethodName = "/millrace.v1.NamespaceService/Locate"
-	NamespaceService_Usage_FullMethodName  = "/millrace.v1.NamespaceService/Usage"
-	NamespaceService_Free_FullMethodName   = "/millrace.v1.NamespaceService/Free"
-	NamespaceService_Expire_FullMethodName = "/millrace.v1.NamespaceService/Expire"
+	NamespaceService_Stat_FullMethodName            = "/millrace.v1.NamespaceService/Stat"
+	NamespaceService_List_FullMethodName            = "/millrace.v1.NamespaceService/List"
+	NamespaceService_Locate_FullMethodName          = "/millrace.v1.NamespaceService/Locate"
+	NamespaceService_Usage_FullMethodName           = "/millrace.v1.NamespaceService/Usage"
+	NamespaceService_Free_FullMethodName            = "/millrace.v1.NamespaceService/Free"
+	NamespaceService_Expire_FullMethodName          = "/millrace.v1.NamespaceService/Expire"
+	NamespaceService_AuthorizeTicket_FullMethodName = "/millrace.v1.NamespaceService/AuthorizeTicket"
 )
 
 // NamespaceServiceClient is the client API for NamespaceService service.
@@ -45,6 +46,8 @@ type NamespaceServiceClient interface {
 	// Expire ends the lifetime of the leader's cached metadata of a path. It asks no
 	// under-store, and posts no invalidation.
 	Expire(ctx context.Context, in *ExpireRequest, opts ...grpc.CallOption) (*ExpireReply, error)
+	// AuthorizeTicket tells a worker whether modes let a user read by a ticket that it cannot verify.
+	AuthorizeTicket(ctx context.Context, in *AuthorizeTicketRequest, opts ...grpc.CallOption) (*AuthorizeTicketReply, error)
 }
 
 type namespaceServiceClient struct {
@@ -124,6 +127,16 @@ func (c *namespaceServiceClient) Expire(ctx context.Context, in *ExpireRequest, 
 	return out, nil
 }
 
+func (c *namespaceServiceClient) AuthorizeTicket(ctx context.Context, in *AuthorizeTicketRequest, opts ...grpc.CallOption) (*AuthorizeTicketReply, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(AuthorizeTicketReply)
+	err := c.cc.Invoke(ctx, NamespaceService_AuthorizeTicket_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // NamespaceServiceServer is the server API for NamespaceService service.
 // All implementations must embed UnimplementedNamespaceServiceServer
 // for forward compatibility.
@@ -142,6 +155,8 @@ type NamespaceServiceServer interface {
 	// Expire ends the lifetime of the leader's cached metadata of a path. It asks no
 	// under-store, and posts no invalidation.
 	Expire(context.Context, *ExpireRequest) (*ExpireReply, error)
+	// AuthorizeTicket tells a worker whether modes let a user read by a ticket that it cannot verify.
+	AuthorizeTicket(context.Context, *AuthorizeTicketRequest) (*AuthorizeTicketReply, error)
 	mustEmbedUnimplementedNamespaceServiceServer()
 }
 
@@ -169,6 +184,9 @@ func (UnimplementedNamespaceServiceServer) Free(context.Context, *FreeRequest) (
 }
 func (UnimplementedNamespaceServiceServer) Expire(context.Context, *ExpireRequest) (*ExpireReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method Expire not implemented")
+}
+func (UnimplementedNamespaceServiceServer) AuthorizeTicket(context.Context, *AuthorizeTicketRequest) (*AuthorizeTicketReply, error) {
+	return nil, status.Error(codes.Unimplemented, "method AuthorizeTicket not implemented")
 }
 func (UnimplementedNamespaceServiceServer) mustEmbedUnimplementedNamespaceServiceServer() {}
 func (UnimplementedNamespaceServiceServer) testEmbeddedByValue()                          {}
@@ -292,6 +310,24 @@ func _NamespaceService_Expire_Handler(srv interface{}, ctx context.Context, dec 
 	return interceptor(ctx, in, info, handler)
 }
 
+func _NamespaceService_AuthorizeTicket_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(AuthorizeTicketRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(NamespaceServiceServer).AuthorizeTicket(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: NamespaceService_AuthorizeTicket_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(NamespaceServiceServer).AuthorizeTicket(ctx, req.(*AuthorizeTicketRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // NamespaceService_ServiceDesc is the grpc.ServiceDesc for NamespaceService service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -318,6 +354,10 @@ var NamespaceService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "Expire",
 			Handler:    _NamespaceService_Expire_Handler,
+		},
+		{
+			MethodName: "AuthorizeTicket",
+			Handler:    _NamespaceService_AuthorizeTicket_Handler,
 		},
 	},
 	Streams: []grpc.StreamDesc{

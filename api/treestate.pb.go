@@ -4181,6 +4181,7 @@ type TreeSnapshot struct {
 	Kind          uint32                 `protobuf:"varint,18,opt,name=kind,proto3" json:"kind,omitempty"`                       // of the failure, see internal/errs
 	Removal       bool                   `protobuf:"varint,19,opt,name=removal,proto3" json:"removal,omitempty"`                 // it was published before
 	EndedNs       int64                  `protobuf:"fixed64,20,opt,name=ended_ns,json=endedNs,proto3" json:"ended_ns,omitempty"` // of a job that has nothing left to do
+	Account       string                 `protobuf:"bytes,22,opt,name=account,proto3" json:"account,omitempty"`                  // of its maker, as in Rights
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4362,6 +4363,13 @@ func (x *TreeSnapshot) GetEndedNs() int64 {
 	return 0
 }
 
+func (x *TreeSnapshot) GetAccount() string {
+	if x != nil {
+		return x.Account
+	}
+	return ""
+}
+
 // SnapshotTotals is what a snapshot has.
 type SnapshotTotals struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -4444,6 +4452,7 @@ type TreeSchedule struct {
 	Confined      bool                   `protobuf:"varint,8,opt,name=confined,proto3" json:"confined,omitempty"`            // as in TreeSnapshot
 	LastNs        int64                  `protobuf:"fixed64,9,opt,name=last_ns,json=lastNs,proto3" json:"last_ns,omitempty"` // when it was last due
 	Failure       []byte                 `protobuf:"bytes,10,opt,name=failure,proto3" json:"failure,omitempty"`              // of its last snapshot
+	Account       string                 `protobuf:"bytes,11,opt,name=account,proto3" json:"account,omitempty"`              // as in TreeSnapshot
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4546,6 +4555,13 @@ func (x *TreeSchedule) GetFailure() []byte {
 		return x.Failure
 	}
 	return nil
+}
+
+func (x *TreeSchedule) GetAccount() string {
+	if x != nil {
+		return x.Account
+	}
+	return ""
 }
 
 // TreeSnapshotStep changes a job, a snapshot or a schedule. Only the leader proposes it.
@@ -5354,7 +5370,7 @@ const file_treestate_proto_rawDesc = "" +
 	"\x06worker\x18\x02 \x01(\tR\x06worker\x12\x14\n" +
 	"\x05floor\x18\x03 \x01(\x04R\x05floor\x12\x12\n" +
 	"\x04name\x18\x04 \x01(\fR\x04name\x12#\n" +
-	"\rlocked_ranges\x18\x05 \x01(\rR\flockedRanges\"\xde\x04\n" +
+	"\rlocked_ranges\x18\x05 \x01(\rR\flockedRanges\"\xf8\x04\n" +
 	"\fTreeSnapshot\x12\x16\n" +
 	"\x06volume\x18\x01 \x01(\x04R\x06volume\x12\x16\n" +
 	"\x06source\x18\x02 \x01(\fR\x06source\x12!\n" +
@@ -5377,12 +5393,13 @@ const file_treestate_proto_rawDesc = "" +
 	"\afailure\x18\x11 \x01(\fR\afailure\x12\x12\n" +
 	"\x04kind\x18\x12 \x01(\rR\x04kind\x12\x18\n" +
 	"\aremoval\x18\x13 \x01(\bR\aremoval\x12\x19\n" +
-	"\bended_ns\x18\x14 \x01(\x10R\aendedNs\"q\n" +
+	"\bended_ns\x18\x14 \x01(\x10R\aendedNs\x12\x18\n" +
+	"\aaccount\x18\x16 \x01(\tR\aaccount\"q\n" +
 	"\x0eSnapshotTotals\x12\x14\n" +
 	"\x05files\x18\x01 \x01(\x03R\x05files\x12\x14\n" +
 	"\x05bytes\x18\x02 \x01(\x03R\x05bytes\x12\x19\n" +
 	"\bleft_out\x18\x03 \x01(\x03R\aleftOut\x12\x18\n" +
-	"\areasons\x18\x04 \x03(\fR\areasons\"\x94\x02\n" +
+	"\areasons\x18\x04 \x03(\fR\areasons\"\xae\x02\n" +
 	"\fTreeSchedule\x12\x16\n" +
 	"\x06volume\x18\x01 \x01(\x04R\x06volume\x12\x16\n" +
 	"\x06source\x18\x02 \x01(\fR\x06source\x12\x10\n" +
@@ -5394,7 +5411,8 @@ const file_treestate_proto_rawDesc = "" +
 	"\bconfined\x18\b \x01(\bR\bconfined\x12\x17\n" +
 	"\alast_ns\x18\t \x01(\x10R\x06lastNs\x12\x18\n" +
 	"\afailure\x18\n" +
-	" \x01(\fR\afailure\"\xc2\x04\n" +
+	" \x01(\fR\afailure\x12\x18\n" +
+	"\aaccount\x18\v \x01(\tR\aaccount\"\xc2\x04\n" +
 	"\x10TreeSnapshotStep\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x18\n" +
 	"\aattempt\x18\x02 \x01(\x04R\aattempt\x125\n" +

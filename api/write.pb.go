@@ -80,6 +80,118 @@ func (EditOp) EnumDescriptor() ([]byte, []int) {
 	return file_write_proto_rawDescGZIP(), []int{0}
 }
 
+type AuthorizeDraftRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Account       string                 `protobuf:"bytes,1,opt,name=account,proto3" json:"account,omitempty"` // as in Rights
+	Path          []byte                 `protobuf:"bytes,2,opt,name=path,proto3" json:"path,omitempty"`
+	HasBase       bool                   `protobuf:"varint,3,opt,name=has_base,json=hasBase,proto3" json:"has_base,omitempty"` // the draft begins with the file's bytes, which its writer can read there
+	Attr          *AttrChange            `protobuf:"bytes,4,opt,name=attr,proto3" json:"attr,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AuthorizeDraftRequest) Reset() {
+	*x = AuthorizeDraftRequest{}
+	mi := &file_write_proto_msgTypes[0]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AuthorizeDraftRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AuthorizeDraftRequest) ProtoMessage() {}
+
+func (x *AuthorizeDraftRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_write_proto_msgTypes[0]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AuthorizeDraftRequest.ProtoReflect.Descriptor instead.
+func (*AuthorizeDraftRequest) Descriptor() ([]byte, []int) {
+	return file_write_proto_rawDescGZIP(), []int{0}
+}
+
+func (x *AuthorizeDraftRequest) GetAccount() string {
+	if x != nil {
+		return x.Account
+	}
+	return ""
+}
+
+func (x *AuthorizeDraftRequest) GetPath() []byte {
+	if x != nil {
+		return x.Path
+	}
+	return nil
+}
+
+func (x *AuthorizeDraftRequest) GetHasBase() bool {
+	if x != nil {
+		return x.HasBase
+	}
+	return false
+}
+
+func (x *AuthorizeDraftRequest) GetAttr() *AttrChange {
+	if x != nil {
+		return x.Attr
+	}
+	return nil
+}
+
+type AuthorizeDraftReply struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Attr          *AttrChange            `protobuf:"bytes,1,opt,name=attr,proto3" json:"attr,omitempty"` // that the file gets
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AuthorizeDraftReply) Reset() {
+	*x = AuthorizeDraftReply{}
+	mi := &file_write_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AuthorizeDraftReply) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AuthorizeDraftReply) ProtoMessage() {}
+
+func (x *AuthorizeDraftReply) ProtoReflect() protoreflect.Message {
+	mi := &file_write_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AuthorizeDraftReply.ProtoReflect.Descriptor instead.
+func (*AuthorizeDraftReply) Descriptor() ([]byte, []int) {
+	return file_write_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *AuthorizeDraftReply) GetAttr() *AttrChange {
+	if x != nil {
+		return x.Attr
+	}
+	return nil
+}
+
 type CommittedRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Paths         [][]byte               `protobuf:"bytes,1,rep,name=paths,proto3" json:"paths,omitempty"`             // in the namespace; at most 1,000
@@ -90,7 +202,7 @@ type CommittedRequest struct {
 
 func (x *CommittedRequest) Reset() {
 	*x = CommittedRequest{}
-	mi := &file_write_proto_msgTypes[0]
+	mi := &file_write_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -102,7 +214,7 @@ func (x *CommittedRequest) String() string {
 func (*CommittedRequest) ProtoMessage() {}
 
 func (x *CommittedRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_write_proto_msgTypes[0]
+	mi := &file_write_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -115,7 +227,7 @@ func (x *CommittedRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CommittedRequest.ProtoReflect.Descriptor instead.
 func (*CommittedRequest) Descriptor() ([]byte, []int) {
-	return file_write_proto_rawDescGZIP(), []int{0}
+	return file_write_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *CommittedRequest) GetPaths() [][]byte {
@@ -141,7 +253,7 @@ type CommittedReply struct {
 
 func (x *CommittedReply) Reset() {
 	*x = CommittedReply{}
-	mi := &file_write_proto_msgTypes[1]
+	mi := &file_write_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -153,7 +265,7 @@ func (x *CommittedReply) String() string {
 func (*CommittedReply) ProtoMessage() {}
 
 func (x *CommittedReply) ProtoReflect() protoreflect.Message {
-	mi := &file_write_proto_msgTypes[1]
+	mi := &file_write_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -166,7 +278,7 @@ func (x *CommittedReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CommittedReply.ProtoReflect.Descriptor instead.
 func (*CommittedReply) Descriptor() ([]byte, []int) {
-	return file_write_proto_rawDescGZIP(), []int{1}
+	return file_write_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *CommittedReply) GetHeld() []bool {
@@ -186,7 +298,7 @@ type AwaitHoldersRequest struct {
 
 func (x *AwaitHoldersRequest) Reset() {
 	*x = AwaitHoldersRequest{}
-	mi := &file_write_proto_msgTypes[2]
+	mi := &file_write_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -198,7 +310,7 @@ func (x *AwaitHoldersRequest) String() string {
 func (*AwaitHoldersRequest) ProtoMessage() {}
 
 func (x *AwaitHoldersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_write_proto_msgTypes[2]
+	mi := &file_write_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -211,7 +323,7 @@ func (x *AwaitHoldersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AwaitHoldersRequest.ProtoReflect.Descriptor instead.
 func (*AwaitHoldersRequest) Descriptor() ([]byte, []int) {
-	return file_write_proto_rawDescGZIP(), []int{2}
+	return file_write_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *AwaitHoldersRequest) GetPath() []byte {
@@ -236,7 +348,7 @@ type AwaitHoldersReply struct {
 
 func (x *AwaitHoldersReply) Reset() {
 	*x = AwaitHoldersReply{}
-	mi := &file_write_proto_msgTypes[3]
+	mi := &file_write_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -248,7 +360,7 @@ func (x *AwaitHoldersReply) String() string {
 func (*AwaitHoldersReply) ProtoMessage() {}
 
 func (x *AwaitHoldersReply) ProtoReflect() protoreflect.Message {
-	mi := &file_write_proto_msgTypes[3]
+	mi := &file_write_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -261,7 +373,7 @@ func (x *AwaitHoldersReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AwaitHoldersReply.ProtoReflect.Descriptor instead.
 func (*AwaitHoldersReply) Descriptor() ([]byte, []int) {
-	return file_write_proto_rawDescGZIP(), []int{3}
+	return file_write_proto_rawDescGZIP(), []int{5}
 }
 
 type OpenWriteRequest struct {
@@ -279,7 +391,7 @@ type OpenWriteRequest struct {
 
 func (x *OpenWriteRequest) Reset() {
 	*x = OpenWriteRequest{}
-	mi := &file_write_proto_msgTypes[4]
+	mi := &file_write_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -291,7 +403,7 @@ func (x *OpenWriteRequest) String() string {
 func (*OpenWriteRequest) ProtoMessage() {}
 
 func (x *OpenWriteRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_write_proto_msgTypes[4]
+	mi := &file_write_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -304,7 +416,7 @@ func (x *OpenWriteRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenWriteRequest.ProtoReflect.Descriptor instead.
 func (*OpenWriteRequest) Descriptor() ([]byte, []int) {
-	return file_write_proto_rawDescGZIP(), []int{4}
+	return file_write_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *OpenWriteRequest) GetPath() []byte {
@@ -354,7 +466,7 @@ type OpenWriteReply struct {
 
 func (x *OpenWriteReply) Reset() {
 	*x = OpenWriteReply{}
-	mi := &file_write_proto_msgTypes[5]
+	mi := &file_write_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -366,7 +478,7 @@ func (x *OpenWriteReply) String() string {
 func (*OpenWriteReply) ProtoMessage() {}
 
 func (x *OpenWriteReply) ProtoReflect() protoreflect.Message {
-	mi := &file_write_proto_msgTypes[5]
+	mi := &file_write_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -379,7 +491,7 @@ func (x *OpenWriteReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenWriteReply.ProtoReflect.Descriptor instead.
 func (*OpenWriteReply) Descriptor() ([]byte, []int) {
-	return file_write_proto_rawDescGZIP(), []int{5}
+	return file_write_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *OpenWriteReply) GetEntry() *Entry {
@@ -420,7 +532,7 @@ type UnreserveRequest struct {
 
 func (x *UnreserveRequest) Reset() {
 	*x = UnreserveRequest{}
-	mi := &file_write_proto_msgTypes[6]
+	mi := &file_write_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -432,7 +544,7 @@ func (x *UnreserveRequest) String() string {
 func (*UnreserveRequest) ProtoMessage() {}
 
 func (x *UnreserveRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_write_proto_msgTypes[6]
+	mi := &file_write_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -445,7 +557,7 @@ func (x *UnreserveRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnreserveRequest.ProtoReflect.Descriptor instead.
 func (*UnreserveRequest) Descriptor() ([]byte, []int) {
-	return file_write_proto_rawDescGZIP(), []int{6}
+	return file_write_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *UnreserveRequest) GetPath() []byte {
@@ -470,7 +582,7 @@ type UnreserveReply struct {
 
 func (x *UnreserveReply) Reset() {
 	*x = UnreserveReply{}
-	mi := &file_write_proto_msgTypes[7]
+	mi := &file_write_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -482,7 +594,7 @@ func (x *UnreserveReply) String() string {
 func (*UnreserveReply) ProtoMessage() {}
 
 func (x *UnreserveReply) ProtoReflect() protoreflect.Message {
-	mi := &file_write_proto_msgTypes[7]
+	mi := &file_write_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -495,7 +607,7 @@ func (x *UnreserveReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnreserveReply.ProtoReflect.Descriptor instead.
 func (*UnreserveReply) Descriptor() ([]byte, []int) {
-	return file_write_proto_rawDescGZIP(), []int{7}
+	return file_write_proto_rawDescGZIP(), []int{9}
 }
 
 // EditRequest has the arguments of the SDK's calls in client/change.go.
@@ -522,7 +634,7 @@ type EditRequest struct {
 
 func (x *EditRequest) Reset() {
 	*x = EditRequest{}
-	mi := &file_write_proto_msgTypes[8]
+	mi := &file_write_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -534,7 +646,7 @@ func (x *EditRequest) String() string {
 func (*EditRequest) ProtoMessage() {}
 
 func (x *EditRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_write_proto_msgTypes[8]
+	mi := &file_write_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -547,7 +659,7 @@ func (x *EditRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EditRequest.ProtoReflect.Descriptor instead.
 func (*EditRequest) Descriptor() ([]byte, []int) {
-	return file_write_proto_rawDescGZIP(), []int{8}
+	return file_write_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *EditRequest) GetId() string {
@@ -669,7 +781,7 @@ type EditFound struct {
 
 func (x *EditFound) Reset() {
 	*x = EditFound{}
-	mi := &file_write_proto_msgTypes[9]
+	mi := &file_write_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -681,7 +793,7 @@ func (x *EditFound) String() string {
 func (*EditFound) ProtoMessage() {}
 
 func (x *EditFound) ProtoReflect() protoreflect.Message {
-	mi := &file_write_proto_msgTypes[9]
+	mi := &file_write_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -694,7 +806,7 @@ func (x *EditFound) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EditFound.ProtoReflect.Descriptor instead.
 func (*EditFound) Descriptor() ([]byte, []int) {
-	return file_write_proto_rawDescGZIP(), []int{9}
+	return file_write_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *EditFound) GetDir() bool {
@@ -743,7 +855,7 @@ type EditReply struct {
 
 func (x *EditReply) Reset() {
 	*x = EditReply{}
-	mi := &file_write_proto_msgTypes[10]
+	mi := &file_write_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -755,7 +867,7 @@ func (x *EditReply) String() string {
 func (*EditReply) ProtoMessage() {}
 
 func (x *EditReply) ProtoReflect() protoreflect.Message {
-	mi := &file_write_proto_msgTypes[10]
+	mi := &file_write_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -768,7 +880,7 @@ func (x *EditReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EditReply.ProtoReflect.Descriptor instead.
 func (*EditReply) Descriptor() ([]byte, []int) {
-	return file_write_proto_rawDescGZIP(), []int{10}
+	return file_write_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *EditReply) GetFound() *EditFound {
@@ -804,7 +916,7 @@ type RemoveFilesRequest struct {
 
 func (x *RemoveFilesRequest) Reset() {
 	*x = RemoveFilesRequest{}
-	mi := &file_write_proto_msgTypes[11]
+	mi := &file_write_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -816,7 +928,7 @@ func (x *RemoveFilesRequest) String() string {
 func (*RemoveFilesRequest) ProtoMessage() {}
 
 func (x *RemoveFilesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_write_proto_msgTypes[11]
+	mi := &file_write_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -829,7 +941,7 @@ func (x *RemoveFilesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveFilesRequest.ProtoReflect.Descriptor instead.
 func (*RemoveFilesRequest) Descriptor() ([]byte, []int) {
-	return file_write_proto_rawDescGZIP(), []int{11}
+	return file_write_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *RemoveFilesRequest) GetPath() []byte {
@@ -871,7 +983,7 @@ type ListedFile struct {
 
 func (x *ListedFile) Reset() {
 	*x = ListedFile{}
-	mi := &file_write_proto_msgTypes[12]
+	mi := &file_write_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -883,7 +995,7 @@ func (x *ListedFile) String() string {
 func (*ListedFile) ProtoMessage() {}
 
 func (x *ListedFile) ProtoReflect() protoreflect.Message {
-	mi := &file_write_proto_msgTypes[12]
+	mi := &file_write_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -896,7 +1008,7 @@ func (x *ListedFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListedFile.ProtoReflect.Descriptor instead.
 func (*ListedFile) Descriptor() ([]byte, []int) {
-	return file_write_proto_rawDescGZIP(), []int{12}
+	return file_write_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *ListedFile) GetName() []byte {
@@ -922,7 +1034,7 @@ type RemoveFilesReply struct {
 
 func (x *RemoveFilesReply) Reset() {
 	*x = RemoveFilesReply{}
-	mi := &file_write_proto_msgTypes[13]
+	mi := &file_write_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -934,7 +1046,7 @@ func (x *RemoveFilesReply) String() string {
 func (*RemoveFilesReply) ProtoMessage() {}
 
 func (x *RemoveFilesReply) ProtoReflect() protoreflect.Message {
-	mi := &file_write_proto_msgTypes[13]
+	mi := &file_write_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -947,7 +1059,7 @@ func (x *RemoveFilesReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveFilesReply.ProtoReflect.Descriptor instead.
 func (*RemoveFilesReply) Descriptor() ([]byte, []int) {
-	return file_write_proto_rawDescGZIP(), []int{13}
+	return file_write_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *RemoveFilesReply) GetRemoved() []bool {
@@ -966,7 +1078,7 @@ type XattrsRequest struct {
 
 func (x *XattrsRequest) Reset() {
 	*x = XattrsRequest{}
-	mi := &file_write_proto_msgTypes[14]
+	mi := &file_write_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -978,7 +1090,7 @@ func (x *XattrsRequest) String() string {
 func (*XattrsRequest) ProtoMessage() {}
 
 func (x *XattrsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_write_proto_msgTypes[14]
+	mi := &file_write_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -991,7 +1103,7 @@ func (x *XattrsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use XattrsRequest.ProtoReflect.Descriptor instead.
 func (*XattrsRequest) Descriptor() ([]byte, []int) {
-	return file_write_proto_rawDescGZIP(), []int{14}
+	return file_write_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *XattrsRequest) GetPath() []byte {
@@ -1010,7 +1122,7 @@ type XattrsReply struct {
 
 func (x *XattrsReply) Reset() {
 	*x = XattrsReply{}
-	mi := &file_write_proto_msgTypes[15]
+	mi := &file_write_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1022,7 +1134,7 @@ func (x *XattrsReply) String() string {
 func (*XattrsReply) ProtoMessage() {}
 
 func (x *XattrsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_write_proto_msgTypes[15]
+	mi := &file_write_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1035,7 +1147,7 @@ func (x *XattrsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use XattrsReply.ProtoReflect.Descriptor instead.
 func (*XattrsReply) Descriptor() ([]byte, []int) {
-	return file_write_proto_rawDescGZIP(), []int{15}
+	return file_write_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *XattrsReply) GetXattrs() []*Xattr {
@@ -1049,7 +1161,14 @@ var File_write_proto protoreflect.FileDescriptor
 
 const file_write_proto_rawDesc = "" +
 	"\n" +
-	"\vwrite.proto\x12\vmillrace.v1\x1a\fcommon.proto\"J\n" +
+	"\vwrite.proto\x12\vmillrace.v1\x1a\fcommon.proto\"\x8d\x01\n" +
+	"\x15AuthorizeDraftRequest\x12\x18\n" +
+	"\aaccount\x18\x01 \x01(\tR\aaccount\x12\x12\n" +
+	"\x04path\x18\x02 \x01(\fR\x04path\x12\x19\n" +
+	"\bhas_base\x18\x03 \x01(\bR\ahasBase\x12+\n" +
+	"\x04attr\x18\x04 \x01(\v2\x17.millrace.v1.AttrChangeR\x04attr\"B\n" +
+	"\x13AuthorizeDraftReply\x12+\n" +
+	"\x04attr\x18\x01 \x01(\v2\x17.millrace.v1.AttrChangeR\x04attr\"J\n" +
 	"\x10CommittedRequest\x12\x14\n" +
 	"\x05paths\x18\x01 \x03(\fR\x05paths\x12 \n" +
 	"\vsubscribers\x18\x02 \x03(\tR\vsubscribers\"$\n" +
@@ -1133,7 +1252,7 @@ const file_write_proto_rawDesc = "" +
 	"\x0eEDIT_OP_RENAME\x10\x02\x12\x11\n" +
 	"\rEDIT_OP_MKDIR\x10\x03\x12\x14\n" +
 	"\x10EDIT_OP_SET_ATTR\x10\x04\x12\x13\n" +
-	"\x0fEDIT_OP_SYMLINK\x10\x052\xc1\x04\n" +
+	"\x0fEDIT_OP_SYMLINK\x10\x052\x99\x05\n" +
 	"\fWriteService\x12G\n" +
 	"\tCommitted\x12\x1d.millrace.v1.CommittedRequest\x1a\x1b.millrace.v1.CommittedReply\x12P\n" +
 	"\fAwaitHolders\x12 .millrace.v1.AwaitHoldersRequest\x1a\x1e.millrace.v1.AwaitHoldersReply\x12G\n" +
@@ -1142,7 +1261,8 @@ const file_write_proto_rawDesc = "" +
 	"\x04Edit\x12\x18.millrace.v1.EditRequest\x1a\x16.millrace.v1.EditReply(\x010\x01\x12M\n" +
 	"\vRemoveFiles\x12\x1f.millrace.v1.RemoveFilesRequest\x1a\x1d.millrace.v1.RemoveFilesReply\x12>\n" +
 	"\x06Xattrs\x12\x1a.millrace.v1.XattrsRequest\x1a\x18.millrace.v1.XattrsReply\x127\n" +
-	"\aForward\x12\x16.millrace.v1.S3Request\x1a\x14.millrace.v1.S3ReplyB\x0eZ\fmillrace/apib\x06proto3"
+	"\aForward\x12\x16.millrace.v1.S3Request\x1a\x14.millrace.v1.S3Reply\x12V\n" +
+	"\x0eAuthorizeDraft\x12\".millrace.v1.AuthorizeDraftRequest\x1a .millrace.v1.AuthorizeDraftReplyB\x0eZ\fmillrace/apib\x06proto3"
 
 var (
 	file_write_proto_rawDescOnce sync.Once
@@ -1157,61 +1277,67 @@ func file_write_proto_rawDescGZIP() []byte {
 }
 
 var file_write_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_write_proto_msgTypes = make([]protoimpl.MessageInfo, 16)
+var file_write_proto_msgTypes = make([]protoimpl.MessageInfo, 18)
 var file_write_proto_goTypes = []any{
-	(EditOp)(0),                 // 0: millrace.v1.EditOp
-	(*CommittedRequest)(nil),    // 1: millrace.v1.CommittedRequest
-	(*CommittedReply)(nil),      // 2: millrace.v1.CommittedReply
-	(*AwaitHoldersRequest)(nil), // 3: millrace.v1.AwaitHoldersRequest
-	(*AwaitHoldersReply)(nil),   // 4: millrace.v1.AwaitHoldersReply
-	(*OpenWriteRequest)(nil),    // 5: millrace.v1.OpenWriteRequest
-	(*OpenWriteReply)(nil),      // 6: millrace.v1.OpenWriteReply
-	(*UnreserveRequest)(nil),    // 7: millrace.v1.UnreserveRequest
-	(*UnreserveReply)(nil),      // 8: millrace.v1.UnreserveReply
-	(*EditRequest)(nil),         // 9: millrace.v1.EditRequest
-	(*EditFound)(nil),           // 10: millrace.v1.EditFound
-	(*EditReply)(nil),           // 11: millrace.v1.EditReply
-	(*RemoveFilesRequest)(nil),  // 12: millrace.v1.RemoveFilesRequest
-	(*ListedFile)(nil),          // 13: millrace.v1.ListedFile
-	(*RemoveFilesReply)(nil),    // 14: millrace.v1.RemoveFilesReply
-	(*XattrsRequest)(nil),       // 15: millrace.v1.XattrsRequest
-	(*XattrsReply)(nil),         // 16: millrace.v1.XattrsReply
-	(*Entry)(nil),               // 17: millrace.v1.Entry
-	(*AttrChange)(nil),          // 18: millrace.v1.AttrChange
-	(*Xattr)(nil),               // 19: millrace.v1.Xattr
-	(*S3Request)(nil),           // 20: millrace.v1.S3Request
-	(*S3Reply)(nil),             // 21: millrace.v1.S3Reply
+	(EditOp)(0),                   // 0: millrace.v1.EditOp
+	(*AuthorizeDraftRequest)(nil), // 1: millrace.v1.AuthorizeDraftRequest
+	(*AuthorizeDraftReply)(nil),   // 2: millrace.v1.AuthorizeDraftReply
+	(*CommittedRequest)(nil),      // 3: millrace.v1.CommittedRequest
+	(*CommittedReply)(nil),        // 4: millrace.v1.CommittedReply
+	(*AwaitHoldersRequest)(nil),   // 5: millrace.v1.AwaitHoldersRequest
+	(*AwaitHoldersReply)(nil),     // 6: millrace.v1.AwaitHoldersReply
+	(*OpenWriteRequest)(nil),      // 7: millrace.v1.OpenWriteRequest
+	(*OpenWriteReply)(nil),        // 8: millrace.v1.OpenWriteReply
+	(*UnreserveRequest)(nil),      // 9: millrace.v1.UnreserveRequest
+	(*UnreserveReply)(nil),        // 10: millrace.v1.UnreserveReply
+	(*EditRequest)(nil),           // 11: millrace.v1.EditRequest
+	(*EditFound)(nil),             // 12: millrace.v1.EditFound
+	(*EditReply)(nil),             // 13: millrace.v1.EditReply
+	(*RemoveFilesRequest)(nil),    // 14: millrace.v1.RemoveFilesRequest
+	(*ListedFile)(nil),            // 15: millrace.v1.ListedFile
+	(*RemoveFilesReply)(nil),      // 16: millrace.v1.RemoveFilesReply
+	(*XattrsRequest)(nil),         // 17: millrace.v1.XattrsRequest
+	(*XattrsReply)(nil),           // 18: millrace.v1.XattrsReply
+	(*AttrChange)(nil),            // 19: millrace.v1.AttrChange
+	(*Entry)(nil),                 // 20: millrace.v1.Entry
+	(*Xattr)(nil),                 // 21: millrace.v1.Xattr
+	(*S3Request)(nil),             // 22: millrace.v1.S3Request
+	(*S3Reply)(nil),               // 23: millrace.v1.S3Reply
 }
 var file_write_proto_depIdxs = []int32{
-	17, // 0: millrace.v1.OpenWriteReply.entry:type_name -> millrace.v1.Entry
-	0,  // 1: millrace.v1.EditRequest.op:type_name -> millrace.v1.EditOp
-	18, // 2: millrace.v1.EditRequest.attr:type_name -> millrace.v1.AttrChange
-	10, // 3: millrace.v1.EditRequest.found:type_name -> millrace.v1.EditFound
-	10, // 4: millrace.v1.EditReply.found:type_name -> millrace.v1.EditFound
-	17, // 5: millrace.v1.EditReply.entry:type_name -> millrace.v1.Entry
-	13, // 6: millrace.v1.RemoveFilesRequest.files:type_name -> millrace.v1.ListedFile
-	19, // 7: millrace.v1.XattrsReply.xattrs:type_name -> millrace.v1.Xattr
-	1,  // 8: millrace.v1.WriteService.Committed:input_type -> millrace.v1.CommittedRequest
-	3,  // 9: millrace.v1.WriteService.AwaitHolders:input_type -> millrace.v1.AwaitHoldersRequest
-	5,  // 10: millrace.v1.WriteService.OpenWrite:input_type -> millrace.v1.OpenWriteRequest
-	7,  // 11: millrace.v1.WriteService.Unreserve:input_type -> millrace.v1.UnreserveRequest
-	9,  // 12: millrace.v1.WriteService.Edit:input_type -> millrace.v1.EditRequest
-	12, // 13: millrace.v1.WriteService.RemoveFiles:input_type -> millrace.v1.RemoveFilesRequest
-	15, // 14: millrace.v1.WriteService.Xattrs:input_type -> millrace.v1.XattrsRequest
-	20, // 15: millrace.v1.WriteService.Forward:input_type -> millrace.v1.S3Request
-	2,  // 16: millrace.v1.WriteService.Committed:output_type -> millrace.v1.CommittedReply
-	4,  // 17: millrace.v1.WriteService.AwaitHolders:output_type -> millrace.v1.AwaitHoldersReply
-	6,  // 18: millrace.v1.WriteService.OpenWrite:output_type -> millrace.v1.OpenWriteReply
-	8,  // 19: millrace.v1.WriteService.Unreserve:output_type -> millrace.v1.UnreserveReply
-	11, // 20: millrace.v1.WriteService.Edit:output_type -> millrace.v1.EditReply
-	14, // 21: millrace.v1.WriteService.RemoveFiles:output_type -> millrace.v1.RemoveFilesReply
-	16, // 22: millrace.v1.WriteService.Xattrs:output_type -> millrace.v1.XattrsReply
-	21, // 23: millrace.v1.WriteService.Forward:output_type -> millrace.v1.S3Reply
-	16, // [16:24] is the sub-list for method output_type
-	8,  // [8:16] is the sub-list for method input_type
-	8,  // [8:8] is the sub-list for extension type_name
-	8,  // [8:8] is the sub-list for extension extendee
-	0,  // [0:8] is the sub-list for field type_name
+	19, // 0: millrace.v1.AuthorizeDraftRequest.attr:type_name -> millrace.v1.AttrChange
+	19, // 1: millrace.v1.AuthorizeDraftReply.attr:type_name -> millrace.v1.AttrChange
+	20, // 2: millrace.v1.OpenWriteReply.entry:type_name -> millrace.v1.Entry
+	0,  // 3: millrace.v1.EditRequest.op:type_name -> millrace.v1.EditOp
+	19, // 4: millrace.v1.EditRequest.attr:type_name -> millrace.v1.AttrChange
+	12, // 5: millrace.v1.EditRequest.found:type_name -> millrace.v1.EditFound
+	12, // 6: millrace.v1.EditReply.found:type_name -> millrace.v1.EditFound
+	20, // 7: millrace.v1.EditReply.entry:type_name -> millrace.v1.Entry
+	15, // 8: millrace.v1.RemoveFilesRequest.files:type_name -> millrace.v1.ListedFile
+	21, // 9: millrace.v1.XattrsReply.xattrs:type_name -> millrace.v1.Xattr
+	3,  // 10: millrace.v1.WriteService.Committed:input_type -> millrace.v1.CommittedRequest
+	5,  // 11: millrace.v1.WriteService.AwaitHolders:input_type -> millrace.v1.AwaitHoldersRequest
+	7,  // 12: millrace.v1.WriteService.OpenWrite:input_type -> millrace.v1.OpenWriteRequest
+	9,  // 13: millrace.v1.WriteService.Unreserve:input_type -> millrace.v1.UnreserveRequest
+	11, // 14: millrace.v1.WriteService.Edit:input_type -> millrace.v1.EditRequest
+	14, // 15: millrace.v1.WriteService.RemoveFiles:input_type -> millrace.v1.RemoveFilesRequest
+	17, // 16: millrace.v1.WriteService.Xattrs:input_type -> millrace.v1.XattrsRequest
+	22, // 17: millrace.v1.WriteService.Forward:input_type -> millrace.v1.S3Request
+	1,  // 18: millrace.v1.WriteService.AuthorizeDraft:input_type -> millrace.v1.AuthorizeDraftRequest
+	4,  // 19: millrace.v1.WriteService.Committed:output_type -> millrace.v1.CommittedReply
+	6,  // 20: millrace.v1.WriteService.AwaitHolders:output_type -> millrace.v1.AwaitHoldersReply
+	8,  // 21: millrace.v1.WriteService.OpenWrite:output_type -> millrace.v1.OpenWriteReply
+	10, // 22: millrace.v1.WriteService.Unreserve:output_type -> millrace.v1.UnreserveReply
+	13, // 23: millrace.v1.WriteService.Edit:output_type -> millrace.v1.EditReply
+	16, // 24: millrace.v1.WriteService.RemoveFiles:output_type -> millrace.v1.RemoveFilesReply
+	18, // 25: millrace.v1.WriteService.Xattrs:output_type -> millrace.v1.XattrsReply
+	23, // 26: millrace.v1.WriteService.Forward:output_type -> millrace.v1.S3Reply
+	2,  // 27: millrace.v1.WriteService.AuthorizeDraft:output_type -> millrace.v1.AuthorizeDraftReply
+	19, // [19:28] is the sub-list for method output_type
+	10, // [10:19] is the sub-list for method input_type
+	10, // [10:10] is the sub-list for extension type_name
+	10, // [10:10] is the sub-list for extension extendee
+	0,  // [0:10] is the sub-list for field type_name
 }
 
 func init() { file_write_proto_init() }
@@ -1226,7 +1352,7 @@ func file_write_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_write_proto_rawDesc), len(file_write_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   16,
+			NumMessages:   18,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -19,14 +19,15 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	WriteService_Committed_FullMethodName    = "/millrace.v1.WriteService/Committed"
-	WriteService_AwaitHolders_FullMethodName = "/millrace.v1.WriteService/AwaitHolders"
-	WriteService_OpenWrite_FullMethodName    = "/millrace.v1.WriteService/OpenWrite"
-	WriteService_Unreserve_FullMethodName    = "/millrace.v1.WriteService/Unreserve"
-	WriteService_Edit_FullMethodName         = "/millrace.v1.WriteService/Edit"
-	WriteService_RemoveFiles_FullMethodName  = "/millrace.v1.WriteService/RemoveFiles"
-	WriteService_Xattrs_FullMethodName       = "/millrace.v1.WriteService/Xattrs"
-	WriteService_Forward_FullMethodName      = "/millrace.v1.WriteService/Forward"
+	WriteService_Committed_FullMethodName      = "/millrace.v1.WriteService/Committed"
+	WriteService_AwaitHolders_FullMethodName   = "/millrace.v1.WriteService/AwaitHolders"
+	WriteService_OpenWrite_FullMethodName      = "/millrace.v1.WriteService/OpenWrite"
+	WriteService_Unreserve_FullMethodName      = "/millrace.v1.WriteService/Unreserve"
+	WriteService_Edit_FullMethodName           = "/millrace.v1.WriteService/Edit"
+	WriteService_RemoveFiles_FullMethodName    = "/millrace.v1.WriteService/RemoveFiles"
+	WriteService_Xattrs_FullMethodName         = "/millrace.v1.WriteService/Xattrs"
+	WriteService_Forward_FullMethodName        = "/millrace.v1.WriteService/Forward"
+	WriteService_AuthorizeDraft_FullMethodName = "/millrace.v1.WriteService/AuthorizeDraft"
 )
 
 // WriteServiceClient is the client API for WriteService service.
@@ -57,6 +58,9 @@ type WriteServiceClient interface {
 	// Forward sends a request without object data to an S3 under-store, once. The leader
 	// invalidates what it may have changed before it answers.
 	Forward(ctx context.Context, in *S3Request, opts ...grpc.CallOption) (*S3Reply, error)
+	// AuthorizeDraft tells a worker whether modes let a user write a file. It makes the missing
+	// directories above that for the user.
+	AuthorizeDraft(ctx context.Context, in *AuthorizeDraftRequest, opts ...grpc.CallOption) (*AuthorizeDraftReply, error)
 }
 
 type writeServiceClient struct {
@@ -150,6 +154,16 @@ func (c *writeServiceClient) Forward(ctx context.Context, in *S3Request, opts ..
 	return out, nil
 }
 
+func (c *writeServiceClient) AuthorizeDraft(ctx context.Context, in *AuthorizeDraftRequest, opts ...grpc.CallOption) (*AuthorizeDraftReply, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(AuthorizeDraftReply)
+	err := c.cc.Invoke(ctx, WriteService_AuthorizeDraft_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // WriteServiceServer is the server API for WriteService service.
 // All implementations must embed UnimplementedWriteServiceServer
 // for forward compatibility.
@@ -178,6 +192,9 @@ type WriteServiceServer interface {
 	// Forward sends a request without object data to an S3 under-store, once. The leader
 	// invalidates what it may have changed before it answers.
 	Forward(context.Context, *S3Request) (*S3Reply, error)
+	// AuthorizeDraft tells a worker whether modes let a user write a file. It makes the missing
+	// directories above that for the user.
+	AuthorizeDraft(context.Context, *AuthorizeDraftRequest) (*AuthorizeDraftReply, error)
 	mustEmbedUnimplementedWriteServiceServer()
 }
 
@@ -211,6 +228,9 @@ func (UnimplementedWriteServiceServer) Xattrs(context.Context, *XattrsRequest) (
 }
 func (UnimplementedWriteServiceServer) Forward(context.Context, *S3Request) (*S3Reply, error) {
 	return nil, status.Error(codes.Unimplemented, "method Forward not implemented")
+}
+func (UnimplementedWriteServiceServer) AuthorizeDraft(context.Context, *AuthorizeDraftRequest) (*AuthorizeDraftReply, error) {
+	return nil, status.Error(codes.Unimplemented, "method AuthorizeDraft not implemented")
 }
 func (UnimplementedWriteServiceServer) mustEmbedUnimplementedWriteServiceServer() {}
 func (UnimplementedWriteServiceServer) testEmbeddedByValue()                      {}
@@ -366,6 +386,24 @@ func _WriteService_Forward_Handler(srv interface{}, ctx context.Context, dec fun
 	return interceptor(ctx, in, info, handler)
 }
 
+func _WriteService_AuthorizeDraft_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(AuthorizeDraftRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(WriteServiceServer).AuthorizeDraft(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: WriteService_AuthorizeDraft_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(WriteServiceServer).AuthorizeDraft(ctx, req.(*AuthorizeDraftRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // WriteService_ServiceDesc is the grpc.ServiceDesc for WriteService service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -400,6 +438,10 @@ var WriteService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "Forward",
 			Handler:    _WriteService_Forward_Handler,
+		},
+		{
+			MethodName: "AuthorizeDraft",
+			Handler:    _WriteService_AuthorizeDraft_Handler,
 		},
 	},
 	Streams: []grpc.StreamDesc{

@@ -1,6 +1,8 @@
 package block
 
 import (
+	"crypto/hmac"
+	"crypto/sha256"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -22,8 +24,8 @@ type Ticket struct {
 	// is served, but not kept in a cache.
 	Unsettled bool
 	KeyID     uint32 // of the key that signed it; 0 is unsigned
-	Identity  string // whom it was issued to; empty when security is off
-	Signature []byte // of a native under-store, that the path has had the version; else empty
+	Identity  string // empty, except in the tickets that gateway/local gives out
+	Signature []byte // see SignatureBy; empty where nobody needs it
 }
 
 // Bounds of a ticket's fields, in bytes.
@@ -95,6 +97,19 @@ func (t *Ticket) checkBounds() error {
 		return fmt.Errorf("ticket's expiry %v is out of range", t.Expiry)
 	}
 	return nil
+}
+
+// SignatureBy returns the proof that the holder of a mount's key has issued a ticket for this path and version.
+func (t *Ticket) SignatureBy(key []byte) []byte {
+	const size = 16
+	mac := hmac.New(sha256.New, key)
+	fmt.Fprintf(mac, "%d %s\x00%s", t.Length, t.Tag, t.Path)
+	return mac.Sum(nil)[:size]
+}
+
+// IsSignedBy is false for an empty key.
+func (t *Ticket) IsSignedBy(key []byte) bool {
+	return len(key) > 0 && hmac.Equal(t.Signature, t.SignatureBy(key))
 }
 
 // ExpiredAt reports whether the ticket is no longer valid at now, with

@@ -23,6 +23,7 @@ import (
 	"millrace/cachemaster/internal/invalidation"
 	"millrace/cachemaster/internal/members"
 	"millrace/cachemaster/internal/metrics"
+	"millrace/cachemaster/internal/modes"
 	"millrace/cachemaster/internal/mounts"
 	"millrace/cachemaster/internal/native"
 	"millrace/cachemaster/internal/replica"
@@ -67,6 +68,7 @@ type parts struct {
 	invalidations *invalidation.Service
 	dirTimes      *dirtimes.Times
 	editor        *edit.Editor
+	modes         *modes.Guard
 	native        *native.Service
 	snapshots     *snapshots.Service
 	mounts        *mounts.Service
@@ -151,18 +153,21 @@ func (m *Master) wireServices() {
 	m.editor = edit.New(m.ns, m.stores, m.clock.Now, m.invalidations.Written)
 	m.editor.OnTouch(m.dirTimes.Touch)
 	m.editor.OnNewDirs(m.invalidations.NewDirs)
+	m.modes = modes.New(modes.Deps{State: m.store.State, Trees: m.store.Trees, Namespace: m.ns, Editor: m.editor, Off: m.deps.Security.IgnoresModes()})
 	m.native = native.New(native.Deps{
 		Raft: m.raft, Store: m.store, Members: m.members, Workers: m.workers, UseFeature: m.features.Use, CheckFeature: m.features.Check,
 		Stored: m.editor.Stored, Invalidations: m.invalidations, BackupKeep: cfg.BackupKeep.Std(), Clock: m.clock, Log: m.log,
-		Namespace: m.ns, Stores: m.stores, DirTime: m.dirTimes.ModTime, UseIfKnown: m.features.UseIfKnown,
+		Namespace: m.ns, Stores: m.stores, DirTime: m.dirTimes.ModTime, UseIfKnown: m.features.UseIfKnown, Modes: m.modes,
 		Uncover: func(ctx context.Context, mount fsm.Mount) error { return m.mounts.Uncover(ctx, mount) }, // which is made later
 	})
 	m.snapshots = snapshots.New(snapshots.Deps{
-		Raft: m.raft, Store: m.store, Volumes: native.Volumes{Service: m.native}, Namespace: m.ns, Stores: m.stores,
+		Raft: m.raft, Store: m.store, Volumes: native.Volumes{Service: m.native}, Namespace: m.ns, Stores: m.stores, Modes: m.modes,
 		Workers: m.members.Live, UseFeature: m.features.Use, Secure: m.deps.Security.On, SpoolDir: m.deps.DataDir, Clock: m.clock, Log: m.log,
 	})
 	m.editor.UseTrees(m.native)
-	m.jobs.Writing = copyjob.Writing{Editor: m.editor, Trees: m.native, Stores: m.stores, SpoolDir: m.deps.DataDir, AwaitHolders: m.invalidations.AwaitHolders}
+	m.jobs.Writing = copyjob.Writing{
+		Editor: m.editor, Modes: m.modes, Trees: m.native, Stores: m.stores, SpoolDir: m.deps.DataDir, AwaitHolders: m.invalidations.AwaitHolders,
+	}
 	m.ns.UseOverlay(native.Overlay{Service: m.native})
 	m.mounts = mounts.New(mounts.Config{
 		BlockSize: cfg.BlockSize, FreshnessTTL: cfg.FreshnessTTL.Std(), UFSTimeout: cfg.UFSTimeout.Std(), ProbeTimeout: cfg.ProbeTimeout,
@@ -188,7 +193,7 @@ func (m *Master) openMount(ctx context.Context, id uint64) (ufs.Store, func(), e
 
 func (m *Master) serverDeps() rpc.Deps {
 	return rpc.Deps{
-		Raft: m.raft, Store: m.store, Namespace: m.ns, Editor: m.editor, DirTimes: m.dirTimes,
+		Raft: m.raft, Store: m.store, Namespace: m.ns, Editor: m.editor, Modes: m.modes, DirTimes: m.dirTimes,
 		Members: m.members, Workers: m.workers, Blocks: m.blocks, Builds: m.builds, Features: m.features, Counters: m.counters,
 		Group: m.group, Mounts: m.mounts, Rules: m.rules, Jobs: m.jobs, Invalidations: m.invalidations, Native: m.native, Snapshots: m.snapshots,
 		Access:         &authz.Service{Raft: m.raft, Features: m.features, Security: m.deps.Security, Now: m.clock.Now},

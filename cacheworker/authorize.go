@@ -31,6 +31,8 @@ const localRightsTTL = time.Second
 //   - A valid access token allows its paths.
 //   - Where security is not required, all others read everything, and write as their uid allows.
 //   - A user of this host without an access token has the grants of its local name.
+//
+// By the last two, file modes apply as well: see modeGuard.
 type principal struct {
 	w     *Worker
 	peer  blockio.Peer
@@ -92,12 +94,15 @@ func (g *principal) rights(ctx context.Context) (*access.Rights, time.Time, erro
 	}
 	name, _ := t.LocalName(g.peer.UID)
 	rights, err := g.w.localRights.Get(ctx, name)
+	if rights.Account = g.peer.User.Account; rights.MaySomewhere(access.Write) {
+		rights.Account = rights.Account.AsWriter()
+	}
 	return &rights, time.Now().Add(localRightsTTL), err
 }
 
 // Judge implements blockio.Guest.
 func (g *principal) Judge(ctx context.Context, op string, t *block.Ticket) (time.Time, error) {
-	if !g.w.deps.Security.On() {
+	if !g.w.deps.Security.On() && g.peer.User.Account == nil {
 		return time.Time{}, nil
 	}
 	var p string
@@ -115,6 +120,12 @@ func (g *principal) Judge(ctx context.Context, op string, t *block.Ticket) (time
 		}
 	case !rights.MaySomewhere(access.Read):
 		err = rights.Check(access.Read, "anything")
+	}
+	if account := g.peer.User.Account; err == nil && t != nil {
+		if rights != nil {
+			account = rights.Account
+		}
+		err = g.w.modes.read(ctx, account, t, p)
 	}
 	return until, g.audit(op, p, err)
 }
@@ -174,15 +185,21 @@ func (w *Worker) checkNotHidden(ctx context.Context, t *block.Ticket, p string) 
 	return forbidden("the ticket's file is hidden at %s by another under-store mount", p)
 }
 
-func (g *principal) authorizeWrite(ctx context.Context, p string) error {
+// authorizeWrite returns the rights with which a request is made.
+func (g *principal) authorizeWrite(ctx context.Context, in *api.DraftRequest) (own access.Rights, _ error) {
+	p := string(in.GetPath())
 	if rest, ok := strings.CutPrefix(p, "/"); !ok || rest == "" || len(p) > block.MaxPathLength || !ufs.ValidPath(rest) {
-		return errs.E(errs.Invalid, "", "", fmt.Errorf("%.200q is no clean path of a file", p))
+		return own, errs.E(errs.Invalid, "", "", fmt.Errorf("%.200q is no clean path of a file", p))
 	}
 	rights, err := g.writeRights(ctx)
 	if err == nil {
-		err = rights.Authorize(access.Change{Path: p})
+		own, err = *rights, rights.Authorize(access.Change{Path: p})
+		own.Account = own.Account.For(access.DecodeAccount(in.GetAccount()))
 	}
-	return g.audit("write", p, err)
+	if err == nil && in.GetRecoveryId() != "" {
+		err = g.w.modes.recovers(own.Account, p)
+	}
+	return own, g.audit("write", p, err)
 }
 
 // writeRights returns the principal's rights; without an access token, those of its user

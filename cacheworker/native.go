@@ -17,6 +17,7 @@ import (
 	"millrace/cacheworker/writes"
 	"millrace/durable/replica"
 	"millrace/durable/segment"
+	"millrace/internal/access"
 	"millrace/internal/errs"
 	"millrace/internal/nspath"
 	"millrace/internal/security"
@@ -138,20 +139,21 @@ func (w *Worker) switched(ctx context.Context, mount uint64, writeBack bool) boo
 
 // writeToTree writes a file through after all if it has come whole with its commit, and the tree
 // has just been removed.
-func (g *principal) writeToTree(ctx context.Context, to writes.Target, in *api.DraftRequest, data []byte) (*api.DraftReply, error) {
-	rights, err := g.writeRights(ctx)
-	if err != nil {
-		return nil, err
+func (w *Worker) writeToTree(ctx context.Context, rights access.Rights, to writes.Target, in *api.DraftRequest, data []byte) (*api.DraftReply, error) {
+	if in.GetBaseLength() > 0 && !ufs.IsTreeTag(string(in.GetTag())) { // its base is an object
+		if err := w.modes.write(ctx, rights.Account, in); err != nil {
+			return nil, err
+		}
 	}
-	reply, err := g.w.native.Do(ctx, native.Request{DraftRequest: in, Mount: to.Mount, Below: to.Path, Rights: *rights}, data)
+	reply, err := w.native.Do(ctx, native.Request{DraftRequest: in, Mount: to.Mount, Below: to.Path, Rights: rights}, data)
 	whole := in.GetOp() == api.DraftOp_DRAFT_OP_COMMIT && in.GetNumber() == 0 && in.GetInode() == 0 && in.GetOffset() == 0 && in.GetBaseLength() == 0
-	if errs.Kind(reply.GetKind()) != errs.Stale || !whole || isNative(to.Mount) || !g.w.switched(ctx, to.Mount.GetId(), false) {
+	if errs.Kind(reply.GetKind()) != errs.Stale || !whole || isNative(to.Mount) || !w.switched(ctx, to.Mount.GetId(), false) {
 		return reply, err
 	}
-	if to, err = g.w.target(in.GetMountId(), string(in.GetPath())); err != nil {
+	if to, err = w.target(in.GetMountId(), string(in.GetPath())); err != nil {
 		return writes.Failure(err), nil
 	}
-	return g.w.writes.Do(ctx, to, in, data)
+	return w.writeThrough(ctx, rights.Account, to, in, data)
 }
 
 // SegmentSpace implements api.WorkerServiceServer.

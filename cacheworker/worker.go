@@ -82,6 +82,7 @@ type Worker struct {
 	watch       *ufs.Watch // of the under-stores
 	owners      *placement.View
 	rules       *ruleTable
+	modes       *modeGuard
 	localRights *access.Cache[string, access.Rights] // by the names of this host's users
 	adoptMutex  sync.Mutex                           // orders what masters say
 
@@ -173,7 +174,7 @@ func New(cfg Config, deps Deps, log *slog.Logger, reg prometheus.Registerer) (*W
 	}
 	w.native = w.newNative()
 	w.uploads = upload.New(upload.Config{Worker: string(w.ID()), Open: w.uploadTarget, Tree: w.native, Sender: w.sender})
-	w.localRights = access.NewCache(w.masters.RightsOf)
+	w.localRights, w.modes = access.NewCache(w.masters.RightsOf), w.newModeGuard()
 	if err := w.openMissPath(reg); err != nil {
 		return nil, err
 	}

@@ -96,7 +96,8 @@ func (w *Worker) Write(ctx context.Context, from blockio.Guest, head, data []byt
 	if in.GetOp() == api.DraftOp_DRAFT_OP_LIST {
 		return g.listRecovery(ctx, in)
 	}
-	if err := g.authorizeWrite(ctx, p); err != nil {
+	rights, err := g.authorizeWrite(ctx, in)
+	if err != nil {
 		return nil, err
 	}
 	if in.GetRecoveryId() != "" { // the under-store may have been bound anew since
@@ -120,14 +121,26 @@ func (w *Worker) Write(ctx context.Context, from blockio.Guest, head, data []byt
 	}
 	var reply *api.DraftReply
 	if w.goesToTree(ctx, to.Mount, in) {
-		reply, err = g.writeToTree(ctx, to, in, data)
+		reply, err = w.writeToTree(ctx, rights, to, in, data)
 	} else {
-		reply, err = w.writes.Do(ctx, to, in, data)
+		reply, err = w.writeThrough(ctx, rights.Account, to, in, data)
 	}
 	if err != nil {
 		return nil, err
 	}
 	return proto.Marshal(reply)
+}
+
+func (w *Worker) writeThrough(ctx context.Context, a *access.Account, to writes.Target, in *api.DraftRequest, data []byte) (*api.DraftReply, error) {
+	if err := w.modes.write(ctx, a, in); err != nil {
+		return nil, err
+	}
+	reply, err := w.writes.Do(ctx, to, in, data)
+	if reply.GetEntry() != nil && w.modes.covers(string(in.GetPath())) {
+		reply = proto.CloneOf(reply) // a repeated commit shares the entry
+		reply.Entry.Restricted = true
+	}
+	return reply, err
 }
 
 // needsUnderStore is false for the requests that put a file into the recovery directory, or
@@ -145,7 +158,9 @@ func (g *principal) listRecovery(ctx context.Context, in *api.DraftRequest) ([]b
 	if err != nil {
 		return nil, err
 	}
-	mayWrite := func(p string) bool { return rights.Authorize(access.Change{Path: p}) == nil }
+	mayWrite := func(p string) bool {
+		return cmp.Or(rights.Authorize(access.Change{Path: p}), g.w.modes.recovers(rights.Account, p)) == nil
+	}
 	in.Length = min(in.GetLength(), blockio.MaxWriteData)
 	return proto.Marshal(g.w.writes.ListRecovery(in, mayWrite))
 }

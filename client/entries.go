@@ -74,6 +74,11 @@ func (c *entryCache) put(e *Entry) {
 	}
 	c.putting.Lock()
 	defer c.putting.Unlock()
+	if e.Restricted { // which only says that nobody has checked
+		if public := c.get(e.Path, time.Now()); public != nil && !public.Restricted && public.FileID == e.FileID && e.Attr == nil {
+			return
+		}
+	}
 	if there, ok := c.files.Peek(e.Path); !ok || !there.Asked.After(e.Asked) {
 		c.files.Add(e.Path, e)
 	}

@@ -2,7 +2,6 @@ package client
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"io/fs"
@@ -14,6 +13,7 @@ import (
 	"millrace/block"
 	"millrace/client/internal/route"
 	"millrace/client/internal/shortcircuit"
+	"millrace/internal/access"
 	"millrace/internal/errs"
 	"millrace/internal/tracing"
 )
@@ -42,7 +42,7 @@ func (c *Client) Open(ctx context.Context, p string) (*File, error) {
 	}
 	now := time.Now()
 	e := c.entries.get(p, now)
-	if e == nil || e.Ticket.ExpiredAt(now) {
+	if e == nil || e.Ticket.ExpiredAt(now) || e.Restricted && access.AccountIn(ctx) != nil {
 		if e, err = c.Stat(ctx, p, StatOptions{WithTicket: true}); err != nil {
 			return nil, err
 		}
@@ -69,7 +69,7 @@ func (c *Client) OpenEntry(ctx context.Context, e *Entry) (*File, error) {
 		case fresh.FileID != e.FileID:
 			return nil, errs.E(errs.Stale, "open", e.Path, nil)
 		case fresh.Ticket == nil:
-			return nil, errs.E(errs.Internal, "open", e.Path, errors.New("the master gave no ticket"))
+			return nil, errs.Wrap(access.ErrUnreadable, "open", e.Path)
 		}
 		e = fresh
 	}

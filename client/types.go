@@ -38,6 +38,9 @@ type Entry struct {
 	FileID    block.FileID  `json:"-"`
 	BlockSize int64         `json:"block_size,omitempty"` // bytes
 	Ticket    *block.Ticket `json:"-"`                    // nil unless it was asked for
+	// Restricted says that modes may close the file to some users. One that they close to the caller
+	// has no Ticket.
+	Restricted bool `json:"-"`
 	// Spread says that no replica is to be kept on the hosts that read it.
 	Spread bool `json:"-"`
 	// StorageClass is that of an object in S3, unless it is STANDARD.

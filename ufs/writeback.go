@@ -96,3 +96,9 @@ const (
 	IndexOn     = "on"
 	IndexOff    = "off"
 )
+
+// ShowsModes reports whether the options of an under-store have it show modes and owners.
+func ShowsModes(options map[string]string, isFileSystem bool) bool {
+	index := options[OptionIndex]
+	return isFileSystem && Writable(options) || index != "" && index != IndexOff
+}

@@ -78,6 +78,9 @@ type Copy struct {
 	MaxDelete   *int64 `json:"max_delete,omitempty"`
 	BackupDir   Path   `json:"backup_dir,omitempty"`
 	IgnoreETags bool   `json:"ignore_etags,omitempty"`
+
+	// Account is that of its submitter, as access.Account encodes it. It needs feature.JobAccounts.
+	Account string `json:"account,omitempty"`
 }
 
 // Job is what is committed of a load job.

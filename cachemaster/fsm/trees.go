@@ -2,8 +2,6 @@ package fsm
 
 import (
 	"cmp"
-	"crypto/hmac"
-	"crypto/sha256"
 	"errors"
 	"fmt"
 
@@ -12,6 +10,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"millrace/api"
+	"millrace/block"
 	"millrace/cachemaster/tree"
 	"millrace/internal/errs"
 )
@@ -26,8 +25,6 @@ const (
 	treeEntry = 1
 	// maxTreeEntry bounds one, in bytes.
 	maxTreeEntry = 15 << 20
-
-	signatureSize = 16
 )
 
 // Native is what an under-store mount with a tree has beside the others.
@@ -43,9 +40,7 @@ type Native struct {
 // Sign returns the proof that a path below the mount has had a version. Workers authorize a
 // read by its path, while the tag alone selects the bytes.
 func (n *Native) Sign(path, tag string, length int64) []byte {
-	mac := hmac.New(sha256.New, n.Key)
-	fmt.Fprintf(mac, "%d %s\x00%s", length, tag, path)
-	return mac.Sum(nil)[:signatureSize]
+	return (&block.Ticket{Path: path, Tag: tag, Length: length}).SignatureBy(n.Key)
 }
 
 // EncodeTreeOp returns the log entry of a change of the trees. Its answer is Result.Tree.

@@ -235,3 +235,22 @@ func (l *linkWalk) describeListed(ctx context.Context, f *File, recursive bool) 
 	f.Info = listed
 	return !recursive, nil
 }
+
+// MayHaveAttr is false for a name of a bucket that neither a tree nor the attribute index knows. It
+// does not look the name up in the bucket.
+func (n *Namespace) MayHaveAttr(ctx context.Context, at Place) bool {
+	if IsFileSystem(at.Mount) {
+		return true
+	}
+	if at.Mount.Back != nil {
+		if h, err := n.overlay.Find(at.Mount, at.Path); err != nil || h.Info.Type != 0 {
+			return true
+		}
+	}
+	x := n.indexOf(at.Mount)
+	if x == nil {
+		return false
+	}
+	checked, _ := x.State()
+	return checked.IsZero() || n.refreshIndex(ctx, n.state().Index, at.Mount, x, false) != nil || x.Get(at.Path) != nil || x.Get(at.Path+"/") != nil
+}

@@ -6,10 +6,12 @@ import (
 	"strconv"
 	"strings"
 	"syscall"
+	"time"
 
 	"google.golang.org/protobuf/proto"
 
 	"millrace/api"
+	"millrace/internal/attr"
 	"millrace/internal/errs"
 )
 
@@ -43,6 +45,20 @@ func (n Inode) HardLinks() uint32 {
 		return 2 + n.GetSubdirs()
 	}
 	return n.GetLinks()
+}
+
+// Attr returns the attributes of n.
+func (n Inode) Attr() *attr.Attr {
+	return &attr.Attr{
+		Mode: n.GetMode() &^ syscall.S_IFMT, UID: n.GetUid(), GID: n.GetGid(), Link: string(n.GetTarget()),
+		ATime: time.Unix(0, n.GetAtimeNs()), CTime: time.Unix(0, n.GetCtimeNs()),
+		Inode: &attr.Inode{
+			Number: n.ID, Type: n.Type(), Links: n.HardLinks(), Device: n.GetDevice(), Bytes: n.GetBytes(),
+			Content: n.GetContent(), Version: n.GetVersion(), Since: n.GetSince(), Flocked: n.GetFlocked(), RangeLocked: n.GetRangeLocked(),
+			Unset: attr.Unset(n.GetUnset()), Dropped: n.GetDropped(), Opaque: n.GetOpaque(),
+			ReadOnly: n.GetReadOnly(), HasXattrs: n.GetXattrBytes() > 0, ObjectTag: string(n.GetObjectTag()),
+		},
+	}
 }
 
 // Tag returns the version tag of what is no directory; "" if n does not exist.

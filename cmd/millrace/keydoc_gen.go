@@ -130,6 +130,7 @@ func keyDocs() map[string]string {
 		"security.audit_log":               "audit_log is the file that gets a JSON line for each change, load and refusal while security is on. Empty: audit.log in the data directory of each role.",
 		"security.cluster":                 "cluster is the name that all certificates must have, for users with a token whose authority serves several clusters. Empty: that of this process's certificate.",
 		"security.dir":                     "dir holds ca.crt, and ROLE.crt with ROLE.key for each role of this host, as `millrace certs issue` writes them; or tls.crt and tls.key. A user may have a file \"token\" instead of a certificate.",
+		"security.ignore_modes":            "ignore_modes, on the masters, lets commands, SDKs and gateways use files whatever their modes and owners are. Only mounts then check these.",
 		"security.local_roots":             "local_roots are the directories below which file:// under-stores, and the files that options of under-stores name, must lie while security is on.",
 		"security.local_users":             "local_users say under which names users of this host are authorized on Unix sockets: \"USER=NAME\" or \"UID=NAME\". Others have what is granted to \"everyone\".",
 		"security.mode":                    "mode is \"auto\", \"permissive\" or \"required\". \"permissive\" speaks TLS with whoever can, and treats all others as without security. \"required\" refuses them. \"auto\" is \"permissive\" while certificates lie in dir, and without security otherwise.",

@@ -69,6 +69,14 @@ func (c *Caller) Context(ctx context.Context, alias string) context.Context {
 	return security.ForUser(ctx, c.rights.Name)
 }
 
+// Account returns that of a local caller, which may be nil, as a writer's if a grant makes it one.
+func (c *Caller) Account(a *access.Account) *access.Account {
+	if a != nil && c.rights.Name != "" && c.rights.MaySomewhere(access.Write) {
+		return a.AsWriter()
+	}
+	return a
+}
+
 // Roots returns the topmost paths at which the caller has a level of access, sorted.
 func (c *Caller) Roots(l access.Level) (roots []string) {
 	for _, g := range slices.Concat(c.rights.Grants, c.gateway.Grants) {

@@ -30,6 +30,7 @@ const (
 // authorized runs an op with the rights of the connection's user, and writes the audit log.
 func (t *task) authorized(op operation) (err error) {
 	if t.who, err = t.c.s.deps.Judge.User(t.parent, t.c.uid); err == nil {
+		t.parent = access.WithAccount(t.parent, t.who.Account(t.c.account))
 		err = op.do(t)
 	}
 	switch {
@@ -86,13 +87,16 @@ func (t *task) statAncestor(p string) found {
 	return found{e: e, err: err}
 }
 
-// verifyTicket checks that a caller's ticket belongs to the path that was authorized. Tickets are
-// not signed, and the ticket alone selects the bytes. So its file ID must derive from its mount
+// verifyTicket checks that a caller's ticket belongs to the path that was authorized. The
+// ticket alone selects the bytes, and only callers with an account need a sealed one.
+// So its file ID must derive from its mount
 // and path, and the authorized path must resolve to these. The error is the answer unless a
 // master confirms the version: the under-store may have been bound a moment ago.
 func (t *task) verifyTicket(e *client.Entry) error {
 	const op = "read the ticket of"
-	if t.who.ReadsAll() {
+	if t.c.account != nil && e.Restricted {
+		return errs.E(errs.Stale, op, e.Path, errors.New("this gateway has not issued it, and the file has another version by now"))
+	} else if t.who.ReadsAll() {
 		return nil
 	}
 	if t.bound == nil && t.boundErr == nil {

@@ -15,6 +15,7 @@ import (
 
 	"millrace/block"
 	"millrace/client"
+	"millrace/internal/access"
 	"millrace/internal/errs"
 	"millrace/internal/fairshare"
 	"millrace/internal/peercred"
@@ -38,9 +39,10 @@ type conn struct {
 	s       *Server
 	nc      net.Conn
 	in      *bufio.Reader
-	uid     int    // of the client
-	user    string // whose slot it holds
-	passFDs bool   // this client may have descriptors
+	uid     int             // of the client
+	account *access.Account // nil if modes do not apply
+	user    string          // whose slot it holds
+	passFDs bool            // this client may have descriptors
 	// writeTimeout is how long the client may read nothing of an answer.
 	writeTimeout time.Duration
 	extended     time.Time // when the write deadline was last renewed
@@ -78,7 +80,10 @@ func newConn(s *Server, nc net.Conn, passFDs bool) *conn {
 	if !ok {
 		uid = noUser
 	}
-	return &conn{s: s, uid: uid, user: fairshare.Peer(nc), nc: nc, in: bufio.NewReaderSize(nc, readBuffer), passFDs: passFDs, writeTimeout: stallTimeout}
+	return &conn{
+		s: s, uid: uid, account: s.deps.Judge.AccountOf(nc), user: fairshare.Peer(nc),
+		nc: nc, in: bufio.NewReaderSize(nc, readBuffer), passFDs: passFDs, writeTimeout: stallTimeout,
+	}
 }
 
 // serve handles requests one at a time, until the client disconnects.

@@ -61,7 +61,7 @@ func (t *task) list() error {
 		if n > 0 {
 			b = append(b, ',')
 		}
-		if b, err = appendEntry(b, e, carried{t.q.tickets, t.q.cached}); err != nil {
+		if b, err = appendEntry(b, t.issued(e), carried{t.q.tickets, t.q.cached}); err != nil {
 			return err
 		}
 		n++

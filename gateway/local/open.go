@@ -1,11 +1,13 @@
 package local
 
 import (
+	"errors"
 	"fmt"
 
 	"golang.org/x/sync/errgroup"
 
 	"millrace/client"
+	"millrace/gateway/lookahead"
 	"millrace/internal/access"
 	"millrace/internal/errs"
 )
@@ -45,7 +47,7 @@ func (t *task) describe(e *client.Entry, err error) error {
 		return err
 	}
 	t.c.a.json = append(t.c.a.json, `{"entry":`...)
-	t.c.a.json, err = appendEntry(t.c.a.json, e, carried{ticket: true})
+	t.c.a.json, err = appendEntry(t.c.a.json, t.issued(e), carried{ticket: true})
 	t.c.a.json = append(t.c.a.json, '}')
 	return err
 }
@@ -68,7 +70,7 @@ func (t *task) known(f *file) (found, bool) {
 		return t.statAncestor(p), true
 	}
 	if len(f.ticket) == 0 {
-		e := t.c.s.deps.Client.Known(p)
+		e := t.cached(p)
 		return found{e: e}, e != nil
 	}
 	e, err := t.c.s.tickets.entryOf(p, f.ticket)
@@ -76,6 +78,9 @@ func (t *task) known(f *file) (found, bool) {
 		return found{err: err}, true
 	}
 	if err := t.verifyTicket(e); err != nil {
+		if now := t.cached(p); t.c.account != nil && now != nil && now.FileID == e.FileID {
+			return found{now, true, nil}, true
+		}
 		return found{e, true, err}, t.boundErr != nil
 	}
 	if !e.Ticket.Unsettled {
@@ -83,10 +88,18 @@ func (t *task) known(f *file) (found, bool) {
 	}
 	// The ticket was issued just after the file was written, so reads with it bypass the cache.
 	// By now there may be a better one for the same version.
-	if now := t.c.s.deps.Client.Known(p); now != nil && now.FileID == e.FileID {
+	if now := t.cached(p); now != nil && now.FileID == e.FileID {
 		return found{now, true, nil}, true
 	}
 	return found{e, true, nil}, false
+}
+
+// cached returns the SDK's entry of a file, unless modes may close that to the caller.
+func (t *task) cached(p string) *client.Entry {
+	if e := t.c.s.deps.Client.Known(p); lookahead.Serves(e, t.c.account) {
+		return e
+	}
+	return nil
 }
 
 // ask asks a master about a file that is not known.
@@ -95,12 +108,13 @@ func (t *task) ask(f *found, path name) {
 	e, err := t.c.s.deps.Client.Stat(t.wait(), p, client.StatOptions{WithTicket: true})
 	if err == nil {
 		t.c.s.deps.Client.Remember([]*client.Entry{e})
-		t.c.s.ahead.Asked(p)
+		t.c.s.ahead.AskedFor(t.c.account, p)
 	}
-	if !f.fixed {
+	switch {
+	case !f.fixed, err == nil && e.FileID == f.e.FileID:
 		f.e, f.err = e, err
-	} else if err == nil && e.FileID == f.e.FileID {
-		f.e, f.err = e, nil
+	case t.c.account != nil && f.err != nil && err != nil && !errors.Is(err, errs.NotFound):
+		f.err = err
 	}
 }
 
@@ -125,6 +139,11 @@ func (t *task) lookUpAll(n int, at func(i int) *file) []found {
 			})
 		}
 		_ = group.Wait() // there are no errors
+	}
+	for i, f := range all {
+		if f.err == nil && !f.e.Dir && f.e.Ticket == nil {
+			all[i].err = errs.Wrap(access.ErrUnreadable, "open", f.e.Path)
+		}
 	}
 	t.auditItems(all, at)
 	return all
@@ -190,7 +209,7 @@ func (t *task) open() error {
 		}
 		b = append(b, `{"entry":`...)
 		var err error
-		if b, err = appendEntry(b, f.e, carried{ticket: true}); err != nil {
+		if b, err = appendEntry(b, t.issued(f.e), carried{ticket: true}); err != nil {
 			return err
 		}
 		if i < len(local) && passable(local[i]) {

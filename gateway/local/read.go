@@ -9,6 +9,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"millrace/client"
+	"millrace/internal/access"
 	"millrace/internal/errs"
 	"millrace/internal/sendfile"
 )
@@ -176,6 +177,9 @@ func (t *task) fill(ctx context.Context, p *part) error {
 		if p.e, err = t.c.s.deps.Client.Stat(ctx, p.e.Path, client.StatOptions{WithTicket: true}); err != nil {
 			return err
 		}
+		if !p.e.Dir && p.e.Ticket == nil {
+			return errs.Wrap(access.ErrUnreadable, "read", p.e.Path)
+		}
 		if p.choose(); p.err != nil {
 			return p.err
 		}
@@ -240,7 +244,7 @@ func (t *task) write(parts []part) error {
 		if p.size < p.want && !p.fixed { // so that the rest comes from the same version
 			var err error
 			b = append(b, `,"ticket":"`...)
-			if b, err = appendTicket(b, p.e); err != nil {
+			if b, err = appendTicket(b, t.issued(p.e)); err != nil {
 				return err
 			}
 			b = append(b, '"')

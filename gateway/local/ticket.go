@@ -1,6 +1,8 @@
 package local
 
 import (
+	"crypto/rand"
+	"crypto/subtle"
 	"encoding/base64"
 	"encoding/binary"
 	"errors"
@@ -20,7 +22,8 @@ import (
 //	u8 version = 1 | u8 flags (bit 0: Entry.Spread) | i64 mtime in ns, 0 unknown |
 //	the masters' ticket
 //
-// in base64 for URLs, without padding.
+// in base64 for URLs, without padding. For a caller to whom modes apply, the masters' ticket has a seal
+// in its Identity: the proof that this process has given it out. Without that, the leader is asked.
 const (
 	ticketVersion = 1
 	ticketFixed   = 1 + 1 + 8
@@ -53,6 +56,7 @@ const maxTickets = 16384
 // tickets caches parsed tickets. A program that rereads its files sends the same ones, and
 // verifying a ticket costs several times as much as comparing it.
 type tickets struct {
+	key   []byte // of the seals
 	seed  maphash.Seed
 	known *lru.Cache[uint64, *readTicket]
 }
@@ -64,10 +68,25 @@ type readTicket struct {
 
 func newTickets() *tickets {
 	known, _ := lru.New[uint64, *readTicket](maxTickets) // fails for a size below one only
-	return &tickets{maphash.MakeSeed(), known}
+	return &tickets{[]byte(rand.Text()), maphash.MakeSeed(), known}
 }
 
-// entryOf returns the entry of path that a ticket stands for.
+// seal covers the file ID, from which the rest of a ticket cannot differ.
+func (t *tickets) seal(of *block.Ticket) []byte {
+	return (&block.Ticket{Tag: string(of.FileID[:])}).SignatureBy(t.key)
+}
+
+// issued returns an entry as the caller gets it.
+func (t *task) issued(e *client.Entry) *client.Entry {
+	if t.c.account == nil || e.Ticket == nil {
+		return e
+	}
+	sealed, ticket := *e, *e.Ticket
+	ticket.Identity, sealed.Ticket = string(t.c.s.tickets.seal(&ticket)), &ticket
+	return &sealed
+}
+
+// entryOf returns the entry of path that a ticket stands for. It is Restricted unless that has a seal.
 func (t *tickets) entryOf(path string, ticket []byte) (*client.Entry, error) {
 	const op = "read the ticket of"
 	var scratch [512]byte
@@ -90,6 +109,7 @@ func (t *tickets) entryOf(path string, ticket []byte) (*client.Entry, error) {
 		Path: path, Size: parsed.Length, Tag: parsed.Tag, FileID: parsed.FileID, BlockSize: parsed.BlockSize,
 		MountID: parsed.MountID, Ticket: parsed, Spread: raw[1]&flagSpread != 0,
 	}
+	e.Restricted = subtle.ConstantTimeCompare([]byte(parsed.Identity), t.seal(parsed)) == 0
 	if ns := int64(binary.LittleEndian.Uint64(raw[2:])); ns != 0 {
 		e.MTime = time.Unix(0, ns)
 	}

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"millrace/client"
+	"millrace/internal/access"
 	"millrace/internal/siblings"
 )
 
@@ -49,8 +50,9 @@ type Lister struct {
 }
 
 type listing struct {
-	dir   string
-	names int
+	dir     string
+	names   int
+	account *access.Account
 }
 
 // New makes a Lister. If listed is not nil, it is called with the files of each useful listing.
@@ -59,14 +61,17 @@ func New(c Client, listed func(dir string, files []*client.Entry)) *Lister {
 }
 
 // Asked counts a lookup of a path that went to a master.
-func (l *Lister) Asked(p string) {
+func (l *Lister) Asked(p string) { l.AskedFor(nil, p) }
+
+// AskedFor is Asked for an account, which may be nil. Only its own listing tells which entries it may use.
+func (l *Lister) AskedFor(a *access.Account, p string) {
 	dir := path.Dir(p)
 	names := l.count.Look(dir, time.Now())
 	if names == 0 {
 		return
 	}
 	select {
-	case l.queue <- listing{dir, names}:
+	case l.queue <- listing{dir, names, a}:
 	default:
 		l.count.Listed(dir, false)
 	}
@@ -98,7 +103,7 @@ func (l *Lister) list(ctx context.Context, one listing) bool {
 	some := make([]*client.Entry, 0, rememberAtOnce)
 	defer func() { l.client.Remember(some) }()
 	var files []*client.Entry
-	for e, err := range l.client.List(ctx, one.dir, client.ListOptions{WithTickets: true, Prefetch: one.names}) {
+	for e, err := range l.client.List(access.WithAccount(ctx, one.account), one.dir, client.ListOptions{WithTickets: true, Prefetch: one.names}) {
 		if err != nil || !time.Now().Before(e.ValidUntil) {
 			return false
 		}
@@ -106,7 +111,7 @@ func (l *Lister) list(ctx context.Context, one listing) bool {
 			l.client.Remember(some)
 			some = some[:0]
 		}
-		if !e.Dir {
+		if !e.Dir && (e.Ticket != nil || one.account == nil) {
 			files = append(files, e)
 		}
 		if one.names--; one.names == 0 {
@@ -119,3 +124,6 @@ func (l *Lister) list(ctx context.Context, one listing) bool {
 	}
 	return true
 }
+
+// Serves reports whether a cached entry, which may be nil, saves an account the lookup.
+func Serves(e *client.Entry, a *access.Account) bool { return e != nil && (!e.Restricted || a == nil) }

@@ -49,6 +49,9 @@ func (s *Server) authenticate(ctx context.Context, c *call) (err error) {
 			return err
 		}
 	}
+	if c.account = httpd.AccountOf(ctx); c.sig != nil { // a key of the file names nobody
+		c.account = c.account.AsWriter()
+	}
 	c.who, err = s.authorizer.Nameless(ctx, c.r.RemoteAddr)
 	return err
 }

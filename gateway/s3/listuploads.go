@@ -119,7 +119,7 @@ func (s *Server) listStaged(c *call, q listQuery, limit int64) error {
 // uploadsAfter returns the uploads that a list may show after its markers, in order.
 func (s *Server) uploadsAfter(c *call, prefix, key, id string) []*upload {
 	list := slices.DeleteFunc(s.uploads.all(), func(u *upload) bool {
-		return u.bucket != c.bucket || !strings.HasPrefix(u.key, prefix) || !c.who.May(access.Write, u.at.path) ||
+		return u.bucket != c.bucket || !strings.HasPrefix(u.key, prefix) || !c.who.May(access.Write, u.at.path) || !c.account.Controls(u.account) ||
 			u.key < key || u.key == key && (id == "" || u.id <= id)
 	})
 	slices.SortFunc(list, func(a, b *upload) int { return cmp.Or(cmp.Compare(a.key, b.key), cmp.Compare(a.id, b.id)) })

@@ -43,7 +43,7 @@ func (s *Server) createUpload(ctx context.Context, c *call) error {
 
 // stageUpload begins an upload whose parts go into one draft.
 func (s *Server) stageUpload(ctx context.Context, c *call, at place, headers map[string]string) (err error) {
-	u := &upload{bucket: strings.Clone(c.bucket), key: strings.Clone(c.key), user: c.user(ctx), at: at, began: time.Now()}
+	u := &upload{bucket: strings.Clone(c.bucket), key: strings.Clone(c.key), user: c.user(ctx), account: c.account, at: at, began: time.Now()}
 	u.id = fmt.Sprintf("%016x%s", u.began.UnixNano(), rand.Text()) // lists have them by age
 	if u.algorithm, err = parseChecksum(c.r.Header.Get(headerAlgorithm)); err != nil {
 		return err
@@ -109,7 +109,7 @@ func (s *Server) uploadOf(ctx context.Context, c *call) (namedUpload, error) {
 	}
 	id := c.query.Get("uploadId")
 	u := namedUpload{place: at, staged: s.uploads.find(id)}
-	if at.dir || u.staged != nil && (u.staged.at.path != at.path || u.staged.at.mount != at.mount) ||
+	if at.dir || u.staged != nil && (u.staged.at.path != at.path || u.staged.at.mount != at.mount || !c.account.Controls(u.staged.account)) ||
 		u.staged == nil && (!at.isServers() || id == "" || s.forwarder == nil) {
 		return u, noSuchUpload(id)
 	}

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"millrace/client"
+	"millrace/gateway/lookahead"
 	"millrace/internal/errs"
 )
 
@@ -30,12 +31,12 @@ func (s *Server) open(ctx context.Context, c *call) (opened, error) {
 		if err != nil {
 			return opened{}, err
 		}
-		known := s.client.Known(p) != nil
+		known := lookahead.Serves(s.client.Known(p), c.account)
 		f, err := s.openFile(ctx, p, c.op == opCopyObject && b.stores.anyWritable())
 		if err == nil {
 			if b.holds(f.Entry()) {
 				if !known {
-					s.ahead.Asked(p)
+					s.ahead.AskedFor(c.account, p)
 				}
 				return opened{f, b.stores.inS3(p) && f.Entry().Inode() == nil}, nil
 			}

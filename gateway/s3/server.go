@@ -20,6 +20,7 @@ import (
 	"millrace/gateway/internal/httpd"
 	"millrace/gateway/judge"
 	"millrace/gateway/lookahead"
+	"millrace/internal/access"
 	"millrace/internal/fairshare"
 )
 
@@ -109,8 +110,9 @@ type call struct {
 
 	sig           *signature // nil unless it was verified
 	who           judge.Caller
-	authenticated bool // or the gateway takes anonymous requests
-	encrypted     bool // the connection is TLS
+	account       *access.Account // nil if modes do not apply
+	authenticated bool            // or the gateway takes anonymous requests
+	encrypted     bool            // the connection is TLS
 }
 
 // user names whose share of the gateway's limits the request takes: that of its key once the
@@ -172,7 +174,7 @@ func (s *Server) answer(ctx context.Context, c *call) error {
 	if err := s.authenticate(ctx, c); err != nil {
 		return err
 	}
-	c.authenticated = true
+	c.authenticated, ctx = true, access.WithAccount(ctx, c.account)
 	user := c.user(ctx)
 	if err := s.enter(ctx, user, c.op.movesBytes()); err != nil {
 		return err

@@ -12,6 +12,7 @@ import (
 
 	"millrace/block"
 	"millrace/client"
+	"millrace/internal/access"
 	"millrace/internal/fairshare"
 )
 
@@ -32,6 +33,7 @@ const (
 // upload is a multipart upload. Each part that arrives is written to a range of the draft that no
 // other has, so that a part that fails or comes twice damages nothing.
 type upload struct {
+	account         *access.Account // as whom it is written
 	id, bucket, key string
 	user            string // whose slot it holds
 	at              place

@@ -3,6 +3,7 @@ package s3
 import (
 	"cmp"
 	"context"
+	"errors"
 
 	"millrace/client"
 	"millrace/internal/access"
@@ -54,7 +55,9 @@ func (s *Server) listVersions(ctx context.Context, c *call) error {
 		if err := c.who.Check(access.Read, t.dir); err != nil {
 			return err
 		}
-		return s.relayListing(ctx, c, s3call.ListVersions, t)
+		if err := s.relayListing(ctx, c, s3call.ListVersions, t); c.account == nil || !errors.Is(err, errNotForwarded) {
+			return err
+		}
 	}
 	q.versions, q.after = true, c.query.Get("key-marker")
 	return s.listPage(ctx, c, q)

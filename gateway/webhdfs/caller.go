@@ -22,7 +22,8 @@ type caller struct {
 	uid         int    // peercred.Unknown for a caller with a token, or on another host
 	// ceiling limits a caller to whom no grants apply, and is nil for others.
 	ceiling *access.Rights
-	share   string // whose share of the limits the request takes
+	account *access.Account // nil if modes do not apply
+	share   string          // whose share of the limits the request takes
 }
 
 func (c *caller) check(l access.Level, p string) error {
@@ -83,11 +84,13 @@ func (cs callers) identify(ctx context.Context, c *call) error {
 }
 
 func (cs callers) byUID(ctx context.Context, c *call) (err error) {
+	c.who.account = httpd.AccountOf(ctx)
 	if uid, local := httpd.UserOf(ctx); local && uid != peercred.Unknown {
 		if c.who.uid = uid; !cs.judge.HasOwnGrants(uid) {
 			c.who.ceiling = new(access.LocalPolicy{Writers: cs.writeUIDs}.User(uid).Rights())
 		}
 		c.who.Caller, err = cs.judge.User(ctx, uid)
+		c.who.account = c.who.Account(c.who.account)
 		return err
 	}
 	c.who.ceiling = new(access.Rights)

@@ -90,8 +90,8 @@ func (r reader) withFile(ctx context.Context, c *call, use func(*client.File) er
 		}
 		return use(f)
 	}
-	if !c.redirected() && r.client.Known(c.path) == nil {
-		r.ahead.Asked(c.path)
+	if !c.redirected() && !lookahead.Serves(r.client.Known(c.path), c.who.account) {
+		r.ahead.AskedFor(c.who.account, c.path)
 	}
 	err := try(r.client.Open(ctx, c.path))
 	if stale := errors.Is(err, errs.Stale); c.status == 0 && (stale || isMissing(err)) { // the cached entry may be old

@@ -14,6 +14,7 @@ import (
 	"millrace/gateway/internal/httpd"
 	"millrace/gateway/judge"
 	"millrace/gateway/lookahead"
+	"millrace/internal/access"
 	"millrace/internal/errs"
 )
 
@@ -67,7 +68,7 @@ func New(cfg Config, d Deps, log *slog.Logger, reg prometheus.Registerer) (*Serv
 // Run serves until ctx ends, then gives requests under way a moment to end.
 func (s *Server) Run(ctx context.Context) error {
 	if tcp, ok := s.http.Addr().(*net.TCPAddr); ok && !tcp.IP.IsLoopback() && !s.callers.judge.Required() {
-		s.log.WarnContext(ctx, "WebHDFS listens beyond loopback, where callers from other hosts may read everything: "+
+		s.log.WarnContext(ctx, "WebHDFS listens beyond loopback, where callers from other hosts may read all that is not private: "+
 			"set security.mode to required (docs/security.md), or keep them out by a firewall", "address", tcp.String())
 	}
 	if err := s.http.Run(ctx, http.HandlerFunc(s.serve), s.log, s.ahead.Run); err != nil {
@@ -126,5 +127,5 @@ func (s *Server) answer(ctx context.Context, c *call) error {
 		return err
 	}
 	defer s.http.Leave(c.who.share, movesBytes)
-	return op.run(ctx, c)
+	return op.run(access.WithAccount(ctx, c.who.account), c)
 }

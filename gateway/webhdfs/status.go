@@ -92,13 +92,18 @@ func (d describer) fileStatus(ctx context.Context, c *call) error {
 	return c.reply("FileStatus", d.statusOf(ctx, c, e))
 }
 
-// checkAccess goes by what the gateway would allow, and so not by modes.
+// checkAccess goes by what the gateway would allow.
 func (d describer) checkAccess(ctx context.Context, c *call) error {
 	action := c.query.Get("fsaction")
 	if len(action) != len("rwx") || strings.Trim(action, "rwx-") != "" {
 		return invalid("fsaction", action)
 	}
 	e, err := d.stat(ctx, c)
+	for i, letter := range "xwr" {
+		if err == nil && strings.ContainsRune(action, letter) && !c.who.account.Permits(e.Attr, 1<<i) {
+			err = errs.Errorf(errs.Permission, "the mode of %s does not give %s the permission %c", c.path, c.who.account.Name(), letter)
+		}
+	}
 	if err != nil || !strings.Contains(action, "w") {
 		return c.done(err)
 	}

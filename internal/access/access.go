@@ -1,10 +1,10 @@
-// Package access defines grants, and decides what they authorize at a path.
+// Package access defines grants and accounts, and decides what they authorize.
 //
 // Invariants:
 //   - A grant holds at its path and everywhere below it, by whole names. Nothing denies.
 //   - Each level includes those before it.
 //   - No grant covers a path that is not absolute and clean, unless it covers all.
-//   - Rights.Authorize alone decides who may change the namespace.
+//   - Rights.Authorize alone decides who may change the namespace, and Account.Permits what a mode allows.
 package access
 
 import (
@@ -70,6 +70,8 @@ type Grant struct {
 type Rights struct {
 	Name   string
 	Grants []Grant
+	// Account, if not nil, is limited by file modes as well.
+	Account *Account `json:"-"`
 }
 
 // All returns the rights of somebody who may do everything.

@@ -1,6 +1,7 @@
 package access
 
 import (
+	"cmp"
 	"os"
 	"slices"
 	"strconv"
@@ -23,8 +24,9 @@ type LocalPolicy struct{ Admins, Writers []int }
 // LocalUser is a caller who is known by uid alone. The zero value is a caller from another
 // host, who cannot be known without security, and may do everything.
 type LocalUser struct {
-	Name  string
-	Level Level // at "/"
+	Name    string
+	Level   Level    // at "/"
+	Account *Account // nil for an administrator
 }
 
 // LocalName returns the name of a user of this host; a negative uid is not known.
@@ -50,10 +52,7 @@ func (p LocalPolicy) User(uid int) LocalUser {
 
 // Rights returns what the user may do.
 func (u LocalUser) Rights() Rights {
-	if u.Level == 0 {
-		return All(u.Name)
-	}
-	return Rights{Name: u.Name, Grants: []Grant{{u.Level, "/"}}}
+	return Rights{Name: u.Name, Grants: []Grant{{cmp.Or(u.Level, Admin), "/"}}, Account: u.Account}
 }
 
 // remedy says how a name gets a level.

@@ -73,6 +73,8 @@ const (
 	IndexOption = "ufs-index"
 	// CopyOptions has copy jobs with a limit on removals, a backup directory, or ignored ETags.
 	CopyOptions = "copy-options"
+	// JobAccounts records the local user to whom file modes apply in a copy or a snapshot.
+	JobAccounts = "job-accounts"
 )
 
 // Feature is something that all members of some kinds must know before it is
@@ -119,6 +121,7 @@ func All() []Feature {
 		{Name: Rounds, Does: "uploads in rounds, and keeps links and modes in buckets"},
 		{Name: IndexOption, Does: "turns the attribute index of a bucket on or off", Workers: true, Options: []string{"index"}},
 		{Name: CopyOptions, Does: "has copies with --max-delete, --backup-dir or --ignore-etags", Workers: true},
+		{Name: JobAccounts, Does: "applies file modes to the copies and snapshots of local users"},
 	}
 }
 

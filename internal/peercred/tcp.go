@@ -112,10 +112,18 @@ var diagWorks atomic.Bool //nolint:gochecknoglobals // a fact about the kernel
 // ownerByNetlink returns the owner of the socket that is connected from one address to
 // another, or Unknown. An error says that /proc may know better.
 func ownerByNetlink(from, to netip.AddrPort) (int, error) {
+	socket, err := socketByNetlink(from, to)
+	if socket.Inode == 0 { // one that was closed has none, and shows root as its owner
+		return Unknown, err
+	}
+	return int(socket.UID), nil
+}
+
+func socketByNetlink(from, to netip.AddrPort) (none diagReply, _ error) {
 	q := newDiagRequest(from, to)
 	answer, err := askKernel(q)
 	if err != nil {
-		return Unknown, err
+		return none, err
 	}
 	var r struct {
 		Header unix.NlMsghdr
@@ -123,17 +131,16 @@ func ownerByNetlink(from, to netip.AddrPort) (int, error) {
 	}
 	if _, err := binary.Decode(answer, binary.NativeEndian, &r); err != nil || r.Header.Type != unix.SOCK_DIAG_BY_FAMILY {
 		if !diagWorks.Load() { // a kernel without tcp_diag says "not found" too
-			return Unknown, errors.New("sock_diag has found no socket yet")
+			return none, errors.New("sock_diag has found no socket yet")
 		}
-		return Unknown, nil
+		return none, nil
 	}
 	diagWorks.Store(true)
-	// Without a connection the kernel finds a listener on that port. A socket that was closed
-	// has no inode, and shows root as its owner.
-	if r.Socket.ID.DstPort != q.ID.DstPort || r.Socket.Inode == 0 {
-		return Unknown, nil
+	// Without a connection the kernel finds a listener on that port.
+	if r.Socket.ID.DstPort != q.ID.DstPort {
+		return none, nil
 	}
-	return int(r.Socket.UID), nil
+	return r.Socket, nil
 }
 
 // askKernel does not block: the answer is queued when the request has been sent.

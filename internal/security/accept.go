@@ -32,6 +32,10 @@ type Caller struct {
 	User access.LocalUser
 	// For names the user for whom a gateway makes a call, as the gateway asserts.
 	For string
+	// Account is that user, if modes apply to it.
+	Account *access.Account
+	// Maker is who a caller on another host says it is. That only decides who owns what it makes.
+	Maker *access.Account
 	// Refused is why it may do nothing, as errs.Permission: its certificate is invalid, or it
 	// uses plaintext where that is not allowed.
 	Refused error

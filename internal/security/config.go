@@ -48,6 +48,9 @@ type Config struct {
 	AdminUIDs []int `toml:"admin_uids"`
 	// WriteUIDs are those who may write without a certificate: gateway.write_uids.
 	WriteUIDs []int `toml:"-"`
+	// IgnoreModes, on the masters, lets commands, SDKs and gateways use files whatever their
+	// modes and owners are. Only mounts then check these.
+	IgnoreModes bool `toml:"ignore_modes"`
 	// Private closes all connections but those of root, the server's own user and
 	// admin_uids on this host. Python's private caches set it.
 	Private bool `toml:"private"`

@@ -53,7 +53,7 @@ func (g grpcCredentials) GetRequestMetadata(ctx context.Context, _ ...string) (h
 	case m.token != "":
 		headers = map[string]string{tokenHeader: tokenScheme + m.token}
 	}
-	return addUserHeader(ctx, headers), err
+	return g.t.addUserHeaders(ctx, headers), err
 }
 
 func (grpcCredentials) RequireTransportSecurity() bool            { return false }

@@ -1,13 +1,16 @@
 package security
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"net"
+	"os"
 	"regexp"
 	"strconv"
 	"strings"
+	"sync"
 	"syscall"
 
 	"google.golang.org/grpc/metadata"
@@ -20,6 +23,12 @@ import (
 // signature: it can only take rights away, and its name is believed only from gateways and
 // administrators.
 const userHeader = "millrace-user-bin"
+
+// These carry an encoded access.Account: that of the user, and Caller.Maker.
+const (
+	accountHeader = "millrace-account"
+	makerHeader   = "millrace-maker"
+)
 
 // maxUserName is the length of the longest name of a grant.
 const maxUserName = 128
@@ -34,8 +43,33 @@ func (c *Config) userOf(nc net.Conn) access.LocalUser {
 	if !local {
 		return access.LocalUser{}
 	}
-	return c.policy().User(uid)
+	return c.localUser(nc, uid)
 }
+
+func (c *Config) localUser(nc net.Conn, uid int) access.LocalUser {
+	u := c.policy().User(uid)
+	if u.Level == access.Admin {
+		return u
+	}
+	if u.Account = access.Nobody(); uid != peercred.Unknown {
+		u.Account = access.NewAccount(uint32(uid), sync.OnceValue(func() []uint32 { return peercred.Groups(nc, uid) }))
+	}
+	u.Account.Writer = u.Level == access.Write
+	return u
+}
+
+// AccountOf returns the account of a gateway's caller without a token or key of the cluster: nil for
+// an administrator of this host, and access.Nobody for a caller from another.
+func (t Transport) AccountOf(nc net.Conn) *access.Account {
+	u := t.UserOf(nc)
+	if t.s != nil && u.Level == 0 {
+		return access.Nobody()
+	}
+	return u.Account
+}
+
+// IgnoresModes is Config.IgnoreModes.
+func (t Transport) IgnoresModes() bool { return t.s != nil && t.s.cfg.IgnoreModes }
 
 func (c *Config) policy() access.LocalPolicy {
 	return access.LocalPolicy{Admins: c.AdminUIDs, Writers: c.WriteUIDs}
@@ -110,21 +144,38 @@ func withUser(ctx context.Context, u access.LocalUser) context.Context {
 	return context.WithValue(ctx, userKey{}, u)
 }
 
-// addUserHeader adds to the headers of a call the user of its context, if it has one.
-func addUserHeader(ctx context.Context, headers map[string]string) map[string]string {
-	u, ok := ctx.Value(userKey{}).(access.LocalUser)
-	if !ok {
-		return headers
+// addUserHeaders adds to the headers of a call, which may be nil, for whom it is made.
+func (t Transport) addUserHeaders(ctx context.Context, headers map[string]string) map[string]string {
+	add := func(name, value string) {
+		if headers == nil {
+			headers = map[string]string{}
+		}
+		headers[name] = value
 	}
-	if headers == nil {
-		headers = map[string]string{}
+	u, named := ctx.Value(userKey{}).(access.LocalUser)
+	if named {
+		add(userHeader, strconv.Itoa(int(u.Level))+" "+u.Name)
 	}
-	headers[userHeader] = strconv.Itoa(int(u.Level)) + " " + u.Name
+	if a := cmp.Or(u.Account, access.AccountIn(ctx)); a != nil {
+		add(accountHeader, a.Encode())
+	} else if (t.s == nil || t.s.role != Gateway && !t.s.role.isMember()) && os.Geteuid() != 0 {
+		add(makerHeader, strconv.Itoa(os.Geteuid())+","+strconv.Itoa(os.Getegid()))
+	}
 	return headers
+}
+
+func accountIn(ctx context.Context, header string) *access.Account {
+	return access.DecodeAccount(strings.Join(metadata.ValueFromIncomingContext(ctx, header), " "))
 }
 
 // forwarded returns the caller as of the user that a call names.
 func forwarded(ctx context.Context, c Caller) Caller {
+	c.Account = accountIn(ctx, accountHeader)
+	if c.User.Account = c.User.Account.For(c.Account); c.User.Level == 0 {
+		if c.Maker = accountIn(ctx, makerHeader); c.Maker != nil {
+			c.Maker.Unchecked = true
+		}
+	}
 	values := metadata.ValueFromIncomingContext(ctx, userHeader)
 	if len(values) == 0 {
 		return c
@@ -132,6 +183,9 @@ func forwarded(ctx context.Context, c Caller) Caller {
 	number, name, _ := strings.Cut(values[0], " ")
 	name = notInNames.ReplaceAllLiteralString(name[:min(len(name), maxUserName)], "?")
 	level, _ := strconv.ParseUint(number, 10, 8) // what is no number lowers nothing
+	if level != 0 {                              // a master relays for its own peer, whose uid counts only without an identity
+		c.Account = nil
+	}
 	if c.Identity.Role == Gateway {
 		c.For = name
 	}

@@ -11,7 +11,6 @@ import (
 	"os"
 	"os/exec"
 	"strings"
-	"syscall"
 	"testing"
 
 	"google.golang.org/grpc"
@@ -21,6 +20,7 @@ import (
 	"millrace/api"
 	"millrace/blockio"
 	"millrace/internal/access"
+	"millrace/internal/must"
 	"millrace/internal/rpcerr"
 	"millrace/internal/testenv"
 	"millrace/test/harness"
@@ -46,7 +46,7 @@ func (u localUser) command(ctx context.Context, line string) error {
 	cmd := exec.CommandContext(ctx, "/proc/self/fd/3", strings.Fields(strings.ReplaceAll(line, "UID", fmt.Sprint(u.uid)))...)
 	cmd.Dir, cmd.ExtraFiles, cmd.Stdin = "/", []*os.File{program}, strings.NewReader("new")
 	cmd.Env = []string{"HOME=/nonexistent", "MILLRACE_MASTERS=" + u.Addresses()[0]}
-	cmd.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: uint32(u.uid), Gid: uint32(u.uid)}}
+	cmd.SysProcAttr = credentialOf(u.uid)
 	if out, err := cmd.CombinedOutput(); err != nil {
 		return fmt.Errorf("%w: %s", err, out)
 	}
@@ -120,6 +120,8 @@ func TestLocalUsersWithoutSecurity(t *testing.T) {
 	t.Setenv("MILLRACE_SECURITY_ADMIN_UIDS", fmt.Sprint(admin))
 	s := newSite(t, "256MiB", "write=through", "ttl=100ms")
 	s.write(t, "d/f", "f", 10)
+	must.OK(t, errors.Join(os.Chmod(s.source, 0o777), os.Chmod(s.source+"/d/f", 0o644)))
+	s.run(t, "sync", "/")
 	ctx, master, worker := t.Context(), s.Masters()[0], s.Workers()[0]
 	type attempt struct {
 		needs access.Level

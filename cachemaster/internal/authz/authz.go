@@ -14,6 +14,7 @@ import (
 	"google.golang.org/grpc"
 
 	"millrace/cachemaster/fsm"
+	"millrace/cachemaster/internal/modes"
 	"millrace/internal/access"
 	"millrace/internal/audit"
 	"millrace/internal/errs"
@@ -33,13 +34,14 @@ type Raft interface {
 type Authorizer struct {
 	raft     Raft
 	security security.Transport
+	modes    *modes.Guard
 	now      func() time.Time
 	table    map[string]policy // by the full name of the method
 }
 
 // New returns an authorizer.
-func New(raft Raft, s security.Transport, now func() time.Time) *Authorizer {
-	return &Authorizer{raft: raft, security: s, now: now, table: policies()}
+func New(raft Raft, s security.Transport, m *modes.Guard, now func() time.Time) *Authorizer {
+	return &Authorizer{raft: raft, security: s, modes: m, now: now, table: policies()}
 }
 
 // Methods returns the full names of all methods that have a policy, sorted.
@@ -50,6 +52,7 @@ type Caller struct {
 	security.Caller
 
 	state  *fsm.State
+	modes  *modes.Checker
 	Rights access.Rights
 	until  int64 // when the token expires, in Unix ms; 0: never
 	// Anonymous is true for a caller without an identity in a cluster that admits those.
@@ -69,7 +72,7 @@ type callerKey struct{}
 
 // WithCaller returns the context of a call that c makes.
 func WithCaller(ctx context.Context, c *Caller) context.Context {
-	return context.WithValue(ctx, callerKey{}, c)
+	return context.WithValue(access.WithAccount(ctx, c.Rights.Account), callerKey{}, c)
 }
 
 // CallerOf returns who makes the call that a handler answers.
@@ -110,7 +113,9 @@ func (a *Authorizer) identify(ctx context.Context) (*Caller, error) {
 			return c, forbidden("the caller has neither a certificate nor a token").WithHint("put one into security.dir")
 		}
 		c.Anonymous, c.Rights = true, c.User.Rights()
+		return c, nil
 	}
+	c.Rights.Account, c.Maker = c.Account, nil
 	return c, nil
 }
 
@@ -132,6 +137,7 @@ func (a *Authorizer) byState(refusal error) error {
 // authorize decides whether a call may be made. Without a request it checks the identity alone.
 func (a *Authorizer) authorize(ctx context.Context, method string, request any) (*Caller, error) {
 	c, err := a.identify(ctx)
+	c.modes = a.modes.For(access.WithAccount(ctx, c.Rights.Account))
 	switch p, known := a.table[method]; {
 	case err != nil:
 		return c, err
@@ -165,10 +171,14 @@ func (a *Authorizer) Record(c *Caller, method string, request any, err error) {
 // Unary is a grpc.UnaryServerInterceptor.
 func (a *Authorizer) Unary(ctx context.Context, request any, info *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (reply any, err error) {
 	c, err := a.authorize(ctx, info.FullMethod, request)
-	if err == nil {
-		reply, err = handler(WithCaller(ctx, c), request)
+	if ctx = WithCaller(ctx, c); err == nil {
+		err = a.checkModes(ctx, request)
 	}
 	if err == nil {
+		reply, err = handler(ctx, request)
+	}
+	if err == nil {
+		viewModes(ctx, c.modes, reply)
 		err = c.view(request, reply)
 	}
 	a.Record(c, info.FullMethod, request, err)
@@ -208,14 +218,18 @@ func (s *authorizedStream) RecvMsg(request any) error {
 	}
 	s.request = request
 	c, err := s.a.authorize(s.Context(), s.method, request)
+	if err != nil {
+		return err
+	}
 	c.widen(request)
-	return err
+	return s.a.checkModes(s.Context(), request)
 }
 
 // SendMsg implements grpc.ServerStream.
 func (s *authorizedStream) SendMsg(reply any) error {
 	c, err := s.a.authorize(s.Context(), s.method, s.request)
 	if err == nil {
+		viewModes(s.Context(), s.caller.modes, reply)
 		err = c.view(s.request, reply)
 	}
 	if err != nil {

@@ -21,10 +21,10 @@ func copies(c *Caller, request any) error {
 }
 
 // mayCopyJob is mayJob for a copy: who may read both sides may watch it, and who could have
-// submitted it may change it.
+// submitted it may change it. That is not so for the copy of another account.
 func (c *Caller) mayCopyJob(l access.Level, spec *fsm.Copy) bool {
 	if l > access.Read {
-		return MayCopy(c.Rights, spec) == nil
+		return MayCopy(c.Rights, spec) == nil && c.modes.Controls(spec.Account)
 	}
 	return c.checkAll(l, []string{string(spec.Source), string(spec.Target)}) == nil
 }

@@ -1,6 +1,7 @@
 // Package authz decides who may call what on a master. An Authorizer intercepts every call,
 // checks it against a table of all methods (policies.go), removes from the answer what the
-// caller may not see (views.go), and writes the audit log. Service manages grants and tokens.
+// caller may not see (views.go), does the same by file modes (modes.go), and writes the audit log.
+// Service manages grants and tokens.
 //
 // Invariants:
 //   - A method that is not in the table is refused.

@@ -148,7 +148,7 @@ func policies() map[string]policy {
 	return all
 }
 
-// treePolicies are those of native under-stores.
+// treePolicies are those of native under-stores, and of their modes.
 func treePolicies() map[string]policy {
 	anyone, workers := policy{}, policy{role: security.Worker}
 	return map[string]policy{
@@ -180,6 +180,9 @@ func treePolicies() map[string]policy {
 		api.SessionService_Acquire_FullMethodName: {needs: usesTrees},
 		api.SessionService_Renew_FullMethodName:   {needs: usesTrees},
 		api.SessionService_Release_FullMethodName: {needs: usesTrees},
+
+		api.NamespaceService_AuthorizeTicket_FullMethodName: workers,
+		api.WriteService_AuthorizeDraft_FullMethodName:      workers,
 
 		api.SegmentService_ChangeSegments_FullMethodName: workers,
 		api.SegmentService_Commit_FullMethodName:         workers,

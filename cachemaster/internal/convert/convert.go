@@ -18,7 +18,7 @@ import (
 func Mount(m *fsm.Mount) *api.UFSMount {
 	return &api.UFSMount{
 		Id: m.ID, Path: []byte(m.Path), Uri: m.URI, Options: maps.Clone(m.Options), BlockSize: m.BlockSize,
-		Freshness: string(m.Freshness), TtlMs: m.TTLMillis, WriteBack: m.Back != nil,
+		Freshness: string(m.Freshness), TtlMs: m.TTLMillis, WriteBack: m.Back != nil, Indexed: m.Indexed,
 	}
 }
 

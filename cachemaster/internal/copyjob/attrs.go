@@ -15,6 +15,9 @@ import (
 // stays: it says which version the target has.
 func (f *finisher) setAttr(ctx context.Context, p pair, retimed bool) {
 	src, has := p.a, p.b.stored.attr
+	if f.account != nil && f.to.Tree() != nil && has.UID != nil && *has.UID != f.account.UID {
+		return // as with cp -p into somebody else's directory
+	}
 	want := f.attrFor(&src.record)
 	change := attr.Change{Mode: ifOther(want.Mode, has.Mode), UID: ifOther(want.UID, has.UID), GID: ifOther(want.GID, has.GID)}
 	if !src.isRegular() && (retimed || !sameTime(want.MTime, has.MTime)) {
@@ -30,6 +33,9 @@ func (f *finisher) setAttr(ctx context.Context, p pair, retimed bool) {
 		// What a file system refuses to the leader's user, the manifest has.
 		if kind := errs.KindOf(err); f.to.Tree() == nil && (kind == errs.Permission || kind == errs.Unsupported) {
 			err = f.edit(ctx, src.key, edit.Request{Op: edit.SetAttr, Attr: attr.Change{Mode: change.Mode, MTime: change.MTime}})
+			if f.account != nil && errors.Is(err, errs.Permission) {
+				return nil
+			}
 		}
 		return f.failure(src, err)
 	})
@@ -61,7 +67,7 @@ func (f *finisher) xattrChanges(ctx context.Context, src *node) (map[string][]by
 // addXattrs reads those of a name whose under-store shows them, unless a manifest knows better.
 func (s side) addXattrs(ctx context.Context, n *node) (err error) {
 	switch {
-	case n.stored == nil || !n.stored.hasAttr || n.link != "":
+	case n.stored == nil || !n.stored.hasAttr || n.link != "" || n.stored.closed:
 	case n.stored.indexed != nil:
 		n.attr.Xattrs = n.stored.indexed.Attr().Xattrs
 	case n.manifest == nil || n.stored.inode.Number != 0:

@@ -10,6 +10,7 @@ import (
 	"millrace/api/wire"
 	"millrace/cachemaster/edit"
 	"millrace/cachemaster/fsm"
+	"millrace/cachemaster/internal/modes"
 	"millrace/cachemaster/namespace"
 	"millrace/internal/access"
 	"millrace/internal/attr"
@@ -31,7 +32,7 @@ func (c *Copy) edit(ctx context.Context, key string, r edit.Request) error {
 func (c *Copy) editAt(ctx context.Context, p string, r edit.Request) error {
 	r.ID, r.Path = rand.Text(), p
 	return c.retry(ctx, func() error {
-		_, err := c.Editor.Do(ctx, r, func(edit.Found) error { return nil })
+		_, err := c.Modes.Edit(c.asUser(ctx), r, func(edit.Found) error { return nil })
 		return err
 	})
 }
@@ -43,7 +44,7 @@ func (c *Copy) place(key string) namespace.Place {
 
 // attrFor returns the attributes that the target is to have itself.
 func (c *Copy) attrFor(r *record) attr.Change {
-	a := r.attr
+	a := modes.Copied(c.account, r.attr, r.isDir())
 	switch a.Xattrs = nil; {
 	case r.private:
 		a.Mode = new(usableMode(0o600, r.isDir()))
@@ -80,7 +81,7 @@ func (c *Copy) makeSpecial(ctx context.Context, r *record) error {
 	switch {
 	case c.to.Native != nil:
 		made := &api.TreeMake{Type: r.kind, Attr: wire.FromChange(c.attrFor(r)), Device: r.device, Target: []byte(r.link), Opaque: leadsOut != nil}
-		return c.Trees.Make(ctx, c.place(r.key), made)
+		return c.Trees.Make(c.asUser(ctx), c.place(r.key), made)
 	case leadsOut != nil:
 		return leadsOut
 	}

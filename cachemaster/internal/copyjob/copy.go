@@ -28,16 +28,15 @@ import (
 	"time"
 
 	"millrace/api"
-	"millrace/cachemaster/edit"
 	"millrace/cachemaster/fsm"
+	"millrace/cachemaster/internal/modes"
 	"millrace/cachemaster/namespace"
 	"millrace/internal/access"
 	"millrace/loadjob"
 )
 
-// Editor changes names; see edit.Editor.
+// Editor is a part of edit.Editor.
 type Editor interface {
-	Do(ctx context.Context, r edit.Request, announce func(edit.Found) error) (*namespace.File, error)
 	Committed(paths []string)
 	Xattrs(ctx context.Context, p string) (map[string][]byte, error)
 }
@@ -52,6 +51,7 @@ type Trees interface {
 // Writing is what copies need beside what loads do.
 type Writing struct {
 	Editor   Editor
+	Modes    *modes.Guard // which makes the changes
 	Trees    Trees
 	Stores   *namespace.Stores
 	SpoolDir string
@@ -69,7 +69,14 @@ type Deps struct {
 	Worker func(context.Context) (api.CopyServiceClient, error)
 	// Pause waits after so many attempts have failed.
 	Pause func(ctx context.Context, attempts int) error
+
+	account *access.Account // of the job
 }
+
+// asUser returns a context in which modes apply as they do to the job's submitter.
+func (d *Deps) asUser(ctx context.Context) context.Context { return access.WithAccount(ctx, d.account) }
+
+func (d *Deps) modes(ctx context.Context) *modes.Checker { return d.Modes.For(d.asUser(ctx)) }
 
 // Job says what is to be copied.
 type Job struct {
@@ -110,6 +117,7 @@ type Copy struct {
 
 // New checks a job, and starts nothing.
 func New(ctx context.Context, d Deps, job Job) (*Copy, error) {
+	d.account = access.DecodeAccount(job.Account).AsOwner()
 	c := &Copy{Deps: d, job: job, extra: spool{dir: d.SpoolDir}, unstored: spool{dir: d.SpoolDir}, backup: newBackup()}
 	c.source, c.target = side{Deps: &c.Deps, root: string(job.Source), isSource: true}, side{Deps: &c.Deps, root: string(job.Target)}
 	err := d.retry(ctx, func() (err error) {

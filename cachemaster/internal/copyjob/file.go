@@ -10,6 +10,8 @@ import (
 	"millrace/api/wire"
 	"millrace/block"
 	"millrace/cachemaster/namespace"
+	"millrace/internal/access"
+	"millrace/internal/attr"
 	"millrace/internal/errs"
 	"millrace/loadjob"
 	"millrace/ufs"
@@ -18,8 +20,9 @@ import (
 // File is a regular file on its way. It is the Data of its loadjob.Item.
 type File struct {
 	source *node
-	old    *node // what the target has; nil if nothing
-	redo   bool  // an attempt has written the target, and failed afterwards, or the old file was backed up
+	old    *node       // what the target has; nil if nothing
+	redo   bool        // an attempt has written the target, and failed afterwards, or the old file was backed up
+	attr   attr.Change // see authorize
 }
 
 func (c *Copy) entryOf(n *node) loadjob.FileEntry {
@@ -30,10 +33,19 @@ func (c *Copy) entryOf(n *node) loadjob.FileEntry {
 	return e
 }
 
+// authorize refuses a file that modes close to the job on either side, and else decides its attributes.
+func (c *Copy) authorize(ctx context.Context, f *File) (err error) {
+	if f.source.stored.closed {
+		return access.ErrUnreadable
+	}
+	f.attr, err = c.modes(ctx).Commit(c.asUser(ctx), c.target.path(f.source.key), c.attrFor(&f.source.record))
+	return err
+}
+
 // Item returns what a worker is told of a file, without its number and ticket.
 func (c *Copy) Item(f *File) *api.CopyItem {
 	target := c.targetOf(f.source.key, f.old)
-	target.Attr = wire.FromChange(c.attrFor(&f.source.record))
+	target.Attr = wire.FromChange(f.attr)
 	target.Differs = f.redo || f.old != nil && keepsAttr(c.to) && !sameTime(f.source.attr.MTime, f.old.stored.attr.MTime)
 	target.KeepOld = c.KeepsOld(f)
 	s := f.source.stored
@@ -45,7 +57,7 @@ func (c *Copy) Item(f *File) *api.CopyItem {
 }
 
 func (c *Copy) targetOf(key string, old *node) *api.CopyTarget {
-	target := &api.CopyTarget{MountId: c.to.ID, Tree: c.to.Tree() != nil, Path: []byte(c.place(key).Path)}
+	target := &api.CopyTarget{MountId: c.to.ID, Tree: c.to.Tree() != nil, Path: []byte(c.place(key).Path), Account: c.job.Account}
 	if old != nil && old.ticket != nil {
 		target.Old, _ = old.ticket.AppendBinary(nil) // without one, the write finds the name taken
 	}
@@ -110,5 +122,5 @@ func (c *Copy) Refresh(ctx context.Context, f *File) (*block.Ticket, error) {
 	}
 	source.private = f.source.private
 	f.source, f.old = merge(source, f.source.manifest), old
-	return f.source.ticket, nil
+	return f.source.ticket, c.authorize(ctx, f)
 }

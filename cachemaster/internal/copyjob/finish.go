@@ -226,7 +226,7 @@ func (f *finisher) link(ctx context.Context, p pair) (later bool, _ error) {
 			return true, err
 		}
 	}
-	return true, f.Trees.Link(ctx, f.place(src.key), f.target.path(first.key))
+	return true, f.Trees.Link(f.asUser(ctx), f.place(src.key), f.target.path(first.key))
 }
 
 // leave ends the directories that a key is not in.

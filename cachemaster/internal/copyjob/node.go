@@ -66,6 +66,7 @@ type stored struct {
 	indexed  *manifest.Line // of a bucket's index, which is as current as a tree; nil if it has none
 	isObject bool           // modified is when it was uploaded
 	denied   uint8          // see ufs.Info
+	closed   bool           // modes do not let the job read it
 }
 
 // nodes is a tree in the order of its keys. It ends after an error.

@@ -328,13 +328,21 @@ func (p *planner) copy(ctx context.Context, both pair, later, shared bool) error
 	switch {
 	case later:
 	case src.isRegular():
-		e := p.entryOf(src)
-		e.Data = &File{source: src, old: dst}
-		p.yield(e)
+		return p.yieldFile(ctx, &File{source: src, old: dst})
 	case dst == nil && holds(p.to, src.kind):
 		return p.makeSpecial(ctx, &src.record)
 	}
 	return nil
+}
+
+func (p *planner) yieldFile(ctx context.Context, f *File) error {
+	err := p.authorize(ctx, f)
+	if err == nil {
+		e := p.entryOf(f.source)
+		e.Data = f
+		p.yield(e)
+	}
+	return err
 }
 
 // checkName refuses a new name that S3 does not allow. Some servers would take it, and then fail

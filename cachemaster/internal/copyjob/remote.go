@@ -11,8 +11,10 @@ import (
 	"google.golang.org/grpc"
 
 	"millrace/api"
+	"millrace/api/wire"
 	"millrace/block"
 	"millrace/cachemaster/internal/manifest"
+	"millrace/internal/attr"
 	"millrace/internal/errs"
 )
 
@@ -97,8 +99,11 @@ func (c *Copy) writeManifest(ctx context.Context, fill func(*manifest.Writer) er
 	if remote.stream, err = worker.WriteManifest(ctx); err != nil {
 		return err
 	}
-	if keepsAttr(c.to) {
-		remote.target.Attr = &api.AttrChange{Mode: new(uint32(manifestMode))}
+	a, err := c.modes(ctx).Commit(c.asUser(ctx), c.target.path(ManifestName), attr.Change{Mode: new(uint32(manifestMode))})
+	if err != nil {
+		return err
+	} else if keepsAttr(c.to) {
+		remote.target.Attr = wire.FromChange(a)
 	}
 	buffer := bufio.NewWriterSize(remote, manifestBuffer)
 	w, err := manifest.NewWriter(buffer, &manifest.Traits{Modes: keepsAttr(c.to), Links: holds(c.to, syscall.S_IFLNK)})

@@ -126,6 +126,9 @@ func (v *viewer) isFollowed(ctx context.Context, key string) bool {
 func (v *viewer) recordedBefore(ctx context.Context, next *node) {
 	for key, ok := v.manifests.first(); ok && v.continues() && (next == nil || key < next.key); key, ok = v.manifests.first() {
 		r := v.manifests.take(key)
+		if !v.modes(ctx).Shows(ctx, v.path(key)) {
+			continue
+		}
 		var dir *node // that is listed in its place
 		if !r.isDir() && mayBeDir(key, keyOf(next)) && v.err == nil {
 			dir, v.err = v.stat(ctx, key)

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"syscall"
 
+	"millrace/cachemaster/internal/modes"
 	"millrace/cachemaster/namespace"
 	"millrace/internal/errs"
 	"millrace/internal/nspath"
@@ -48,12 +49,20 @@ func (s side) stat(ctx context.Context, key string) (n *node, err error) {
 	err = s.retry(ctx, func() error {
 		f, err := s.Namespace.Stat(ctx, s.path(key), true)
 		if err == nil {
-			n = nodeOf(s.Namespace, &f, strings.TrimSuffix(key, "/"))
+			n, err = s.describe(ctx, s.modes(ctx), &f, strings.TrimSuffix(key, "/"))
 		} else if errors.Is(err, errs.NotFound) {
 			return nil
 		}
 		return err
 	})
+	return n, err
+}
+
+// describe is nodeOf for the job's account.
+func (s side) describe(ctx context.Context, c *modes.Checker, f *namespace.File, below string) (*node, error) {
+	n := nodeOf(s.Namespace, f, below)
+	v, err := c.File(ctx, f)
+	n.stored.closed = v.Denied != nil
 	return n, err
 }
 
@@ -93,6 +102,7 @@ func (w walker) give(ctx context.Context, n *node) bool {
 	dir := n.key
 	at, bound := w.Namespace.PlaceOf(w.path(dir))
 	plain := bound && !keepsAttr(at.Mount) && !w.Namespace.Index(at.Mount).HasLinks(at.Path) // a recursive list lacks links to directories
+	plain = plain && (w.account == nil || w.Namespace.Index(at.Mount) == nil)                // and their modes
 	first, err := w.page(ctx, dir, "", plain && w.Namespace.MountBelow(w.path(dir), "") == "")
 	if err == nil && at.Mount.Native == nil {
 		err = w.findNested(ctx, n, first)
@@ -248,13 +258,19 @@ func (w walker) page(ctx context.Context, dir, after string, recursive bool) (p 
 				transient = o.Err
 			}
 		}
-		listed := 0
+		listed, c := 0, w.modes(ctx)
+		if err := c.List(ctx, w.path(dir)); err != nil {
+			return err
+		}
 		for f, err := range list(ctx, w.path(dir), part, leftOut) {
 			if err != nil {
 				return err
 			}
 			below, _ := nspath.Rel(f.Path, w.root)
-			n := nodeOf(w.Namespace, &f, below)
+			n, err := w.describe(ctx, c, &f, below)
+			if err != nil {
+				return err
+			}
 			if p.nodes = append(p.nodes, n); isNestedManifest(n.key) {
 				p.manifests[n.key] = n
 			}

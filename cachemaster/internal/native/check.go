@@ -2,6 +2,7 @@ package native
 
 import (
 	"cmp"
+	"context"
 
 	"millrace/api"
 	"millrace/cachemaster/fsm"
@@ -107,4 +108,35 @@ func (c *check) add(p string, inode uint64) error {
 		return hidden(c.rights, inode)
 	}
 	return err
+}
+
+// checkModes is the last check of every operation that is made for an account.
+func (s *Service) checkModes(ctx context.Context, m fsm.Mount, op *api.TreeOp) error {
+	c := s.Modes.For(ctx)
+	if c == nil {
+		return nil
+	}
+	refusal := c.TreeOp(ctx, m, op)
+	if refusal == nil {
+		return nil
+	}
+	return s.read(ctx, func(t *tree.Tx) error {
+		if s.isAnswered(t, op) {
+			return nil
+		}
+		return refusal
+	})
+}
+
+// byMount returns the context for a call by inodes. The kernel has checked the open before it.
+func byMount(ctx context.Context) context.Context {
+	return access.WithAccount(ctx, access.AccountIn(ctx).AsOwner())
+}
+
+// mayUse refuses an inode that modes close to the caller.
+func (s *Service) mayUse(ctx context.Context, inode uint64, want access.Perm) error {
+	if err := s.Modes.For(ctx).Inode(ctx, inode, want); err != nil {
+		return cmp.Or(s.Raft.Confirm(ctx), err)
+	}
+	return nil
 }

@@ -1,6 +1,7 @@
 package native
 
 import (
+	"context"
 	"strconv"
 	"strings"
 	"syscall"
@@ -12,23 +13,13 @@ import (
 	"millrace/cachemaster/namespace"
 	"millrace/cachemaster/tree"
 	"millrace/internal/access"
-	"millrace/internal/attr"
 	"millrace/ufs"
 )
 
 // infoOf describes an inode that is at a path. What is neither a regular file nor a directory
 // is an empty file.
 func infoOf(n tree.Inode, p string) ufs.Info {
-	info := ufs.Info{Path: p, Type: ufs.File, Size: n.GetSize(), MTime: time.Unix(0, n.GetMtimeNs()), Tag: n.Tag(), Attr: &attr.Attr{
-		Mode: n.GetMode() &^ syscall.S_IFMT, UID: n.GetUid(), GID: n.GetGid(), Link: string(n.GetTarget()),
-		ATime: time.Unix(0, n.GetAtimeNs()), CTime: time.Unix(0, n.GetCtimeNs()),
-		Inode: &attr.Inode{
-			Number: n.ID, Type: n.Type(), Links: n.HardLinks(), Device: n.GetDevice(), Bytes: n.GetBytes(),
-			Content: n.GetContent(), Version: n.GetVersion(), Since: n.GetSince(), Flocked: n.GetFlocked(), RangeLocked: n.GetRangeLocked(),
-			Unset: attr.Unset(n.GetUnset()), Dropped: n.GetDropped(), Opaque: n.GetOpaque(),
-			ReadOnly: n.GetReadOnly(), HasXattrs: n.GetXattrBytes() > 0, ObjectTag: string(n.GetObjectTag()),
-		},
-	}}
+	info := ufs.Info{Path: p, Type: ufs.File, Size: n.GetSize(), MTime: time.Unix(0, n.GetMtimeNs()), Tag: n.Tag(), Attr: n.Attr()}
 	if n.IsDir() {
 		info.Type = ufs.Dir
 	}
@@ -74,7 +65,7 @@ func shortened(m fsm.Mount, n tree.Inode, p string) string {
 }
 
 // entry describes an inode to a mount.
-func (s *Server) entry(m fsm.Mount, n tree.Inode, p string, withTicket bool) (*api.Entry, error) {
+func (s *Server) entry(ctx context.Context, m fsm.Mount, n tree.Inode, p string, withTicket bool) (*api.Entry, error) {
 	p = shortened(m, n, p)
-	return s.Entry(&namespace.File{Path: absolute(m, p), Mount: m, Info: infoOf(n, p)}, withTicket)
+	return s.Entry(ctx, &namespace.File{Path: absolute(m, p), Mount: m, Info: infoOf(n, p)}, withTicket)
 }

@@ -2,6 +2,8 @@ package native
 
 import (
 	"context"
+	"errors"
+	"strconv"
 	"strings"
 
 	"millrace/api"
@@ -43,6 +45,11 @@ func hidden(r access.Rights, inode uint64) error {
 
 // Lookup implements api.TreeServiceServer.
 func (s *Server) Lookup(ctx context.Context, r *api.TreeLookupRequest) (*api.TreeLookupReply, error) {
+	if ctx = byMount(ctx); len(r.GetName()) > 0 {
+		if err := s.mayUse(ctx, r.GetInode(), access.MaySearch); err != nil {
+			return nil, err
+		}
+	}
 	var f found
 	copying, err := s.beforeLookup(ctx, r)
 	if err != nil {
@@ -68,13 +75,22 @@ func (s *Server) Lookup(ctx context.Context, r *api.TreeLookupRequest) (*api.Tre
 	})
 	if err == nil && f.Exists() {
 		s.use.note(f.mount, f.Inode, s.Clock.Now())
-		reply.Entry, err = s.entry(f.mount, f.Inode, f.path, true)
+		hidden := s.Modes.For(ctx).Hides(f.Inode)
+		if hidden {
+			f.path = strconv.FormatUint(f.ID, 10)
+		}
+		reply.Entry, err = s.entry(ctx, f.mount, f.Inode, f.path, !hidden)
 	}
 	return reply, err
 }
 
 // ReadDir implements api.TreeServiceServer.
 func (s *Server) ReadDir(ctx context.Context, r *api.TreeReadDirRequest) (*api.TreeReadDirReply, error) {
+	ctx = byMount(ctx)
+	if err := s.mayUse(ctx, r.GetInode(), access.MayRead|access.MaySearch); err != nil {
+		return nil, err
+	}
+	ctx = access.WithAccount(ctx, nil) // the entries have no tickets
 	var dir found
 	var children []tree.Inode
 	var keys []string
@@ -97,7 +113,7 @@ func (s *Server) ReadDir(ctx context.Context, r *api.TreeReadDirRequest) (*api.T
 		name := strings.TrimSuffix(keys[i], "/")
 		if p := ufs.Join(dir.path, name); rights.Sees(absolute(dir.mount, p), children[i].IsDir()) {
 			var e *api.Entry
-			e, err = s.entry(dir.mount, children[i], p, false)
+			e, err = s.entry(ctx, dir.mount, children[i], p, false)
 			reply.Entries, reply.Names = append(reply.Entries, e), append(reply.Names, []byte(name))
 		}
 	}
@@ -107,6 +123,11 @@ func (s *Server) ReadDir(ctx context.Context, r *api.TreeReadDirRequest) (*api.T
 // InodeXattrs implements api.TreeServiceServer.
 func (s *Server) InodeXattrs(ctx context.Context, r *api.TreeLookupRequest) (*api.TreeXattrsReply, error) {
 	reply := &api.TreeXattrsReply{}
+	if err := s.mayUse(byMount(ctx), r.GetInode(), access.MayRead); errors.Is(err, errs.Permission) {
+		return reply, nil // ls asks about every file
+	} else if err != nil {
+		return nil, err
+	}
 	return reply, s.read(ctx, func(t *tree.Tx) error {
 		f, err := s.find(ctx, t, r.GetInode())
 		if err != nil || !authz.CallerOf(ctx).Rights.May(access.Read, absolute(f.mount, f.path)) {
@@ -125,7 +146,7 @@ func (s *Server) Change(ctx context.Context, asked *api.TreeOp) (*api.TreeChange
 	if err != nil {
 		return nil, err
 	}
-	caller := authz.CallerOf(ctx)
+	ctx, caller := byMount(ctx), authz.CallerOf(ctx)
 	c := &check{rights: caller.Rights}
 	var expired bool
 	err = s.prepare(ctx, func(t *tree.Tx) (err error) {
@@ -150,14 +171,14 @@ func (s *Server) Change(ctx context.Context, asked *api.TreeOp) (*api.TreeChange
 	if err != nil {
 		return nil, err
 	}
-	reply, err := s.changeReply(c.mount, result, c.rights)
+	reply, err := s.changeReply(ctx, c.mount, result, c.rights)
 	if err == nil {
 		reply.Copying, err = s.secure(ctx, c.mount, op, result)
 	}
 	return reply, err
 }
 
-func (s *Server) changeReply(m fsm.Mount, result *api.TreeResult, rights access.Rights) (*api.TreeChangeReply, error) {
+func (s *Server) changeReply(ctx context.Context, m fsm.Mount, result *api.TreeResult, rights access.Rights) (*api.TreeChangeReply, error) {
 	if result.GetExpired() {
 		return &api.TreeChangeReply{Expired: true}, nil
 	}
@@ -173,8 +194,10 @@ func (s *Server) changeReply(m fsm.Mount, result *api.TreeResult, rights access.
 	if err != nil || p == "" && inodeOf(result).GetParent() != 0 {
 		return &api.TreeChangeReply{}, err
 	}
-	e, err := s.entry(m, inodeOf(result), p, true)
-	if err == nil {
+	e, err := s.entry(ctx, m, inodeOf(result), p, true)
+	if errors.Is(err, errs.Permission) {
+		return &api.TreeChangeReply{}, nil
+	} else if err == nil {
 		e.Attr.Inode.Prior = result.GetPrior()
 	}
 	return &api.TreeChangeReply{Entry: e}, err

@@ -13,8 +13,10 @@ import (
 	"millrace/cachemaster/fsm"
 	"millrace/cachemaster/internal/authz"
 	"millrace/cachemaster/internal/invalidation"
+	"millrace/cachemaster/internal/modes"
 	"millrace/cachemaster/namespace"
 	"millrace/cachemaster/tree"
+	"millrace/internal/access"
 	"millrace/internal/errs"
 	"millrace/internal/feature"
 	"millrace/internal/nspath"
@@ -59,7 +61,9 @@ func (s *Service) changeOver(ctx context.Context, o over) (*api.TreeResult, erro
 		implied, err := s.look(ctx, &o, asked)
 		switch {
 		case err == errNotHeld && namespace.IsFileSystem(o.mount) && !o.op.GetRename().GetExchange(): //nolint:errorlint // not any of its kind
-			result, err = s.renameBelow(ctx, &o, asked)
+			if err = s.checkModes(ctx, o.mount, o.op); err == nil {
+				result, err = s.renameBelow(access.WithAccount(ctx, nil), &o, asked)
+			}
 		case err != nil:
 			return nil, cmp.Or(s.Raft.Confirm(ctx), err)
 		default:
@@ -177,7 +181,7 @@ func (s *Service) publish(ctx context.Context, o *over, result *api.TreeResult, 
 	if !slices.Equal(paths, o.paths) {
 		paths = append(paths, o.paths...)
 	}
-	if rename := o.op.GetRename(); rename != nil && (inodeOf(result).IsDir() || rename.GetExchange()) || o.op.GetUnlink().GetDir() {
+	if reachesBelow(o.op, inodeOf(result)) {
 		paths, trees = nil, paths
 	}
 	if o.op.GetSetAttr().GetAttr().GetMtimeNs() != 0 && inodeOf(result).IsDir() {
@@ -194,4 +198,9 @@ func (s *Service) publish(ctx context.Context, o *over, result *api.TreeResult, 
 		return nil
 	}
 	return s.writeThrough(ctx, o.mount, slices.Concat(paths, trees))
+}
+
+// reachesBelow reports whether an operation on n outdates what is cached below its names.
+func reachesBelow(op *api.TreeOp, n tree.Inode) bool {
+	return n.IsDir() && (op.GetRename() != nil || modes.Closes(op.GetSetAttr().GetAttr())) || op.GetRename().GetExchange() || op.GetUnlink().GetDir()
 }

@@ -1,12 +1,14 @@
 package native
 
 import (
+	"cmp"
 	"context"
 
 	"millrace/api"
 	"millrace/cachemaster/fsm"
 	"millrace/cachemaster/namespace"
 	"millrace/cachemaster/tree"
+	"millrace/internal/attr"
 	"millrace/ufs"
 )
 
@@ -16,6 +18,9 @@ func (s *Server) commitOver(ctx context.Context, r *api.TreeCommitRequest, op *a
 	o, byName := over{mount: m, op: op, paths: c.paths, imply: true, subscriber: r.GetSubscriber(), principal: c.rights.Name}, commit.GetInode() == 0
 	if commit.At = nil; byName {
 		o.paths, commit.At = []string{string(r.GetPath())}, &api.TreeName{Path: []byte(s.target(ctx, m, string(r.GetPath())))}
+		if _, err := s.Modes.For(ctx).Commit(ctx, o.paths[0], attr.Change{}); err != nil { // for the directories above it
+			return nil, cmp.Or(s.Raft.Confirm(ctx), err)
+		}
 	}
 	if c.dropped { // which is news to the writer too
 		o.paths, o.subscriber = append(o.paths, absolute(m, ufs.ConflictsDir)), ""
@@ -33,10 +38,10 @@ func (s *Server) commitOver(ctx context.Context, r *api.TreeCommitRequest, op *a
 		s.Namespace.Recheck(ctx, o.paths[0]) // if the object has gone, the next commit must know
 		return s.askForCopyUp(m, result)
 	case !byName || result.GetExpired():
-		return s.changeReply(m, result, c.rights)
+		return s.changeReply(ctx, m, result, c.rights)
 	}
 	s.Stored(o.paths[0])
-	e, err := s.Entry(&namespace.File{Path: o.paths[0], Mount: m, Info: infoOf(inodeOf(result), string(commit.GetAt().GetPath()))}, true)
+	e, err := s.Entry(ctx, &namespace.File{Path: o.paths[0], Mount: m, Info: infoOf(inodeOf(result), string(commit.GetAt().GetPath()))}, true)
 	return &api.TreeChangeReply{Entry: e}, err
 }
 

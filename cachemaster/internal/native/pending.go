@@ -61,14 +61,16 @@ func (s *Service) counter() (n uint64, _ error) {
 }
 
 // readable keeps what the caller may know of in an under-store.
-func readable(ctx context.Context, m fsm.Mount, keys []*api.PendingKey) []*api.PendingKey {
-	rights := authz.CallerOf(ctx).Rights
+func (s *Service) readable(ctx context.Context, m fsm.Mount, keys []*api.PendingKey) []*api.PendingKey {
+	rights, modes := authz.CallerOf(ctx).Rights, s.Modes.For(ctx)
 	for _, k := range keys {
 		if k.GetState() != api.PendingKey_STATE_REFUSED && k.GetState() != api.PendingKey_STATE_CONFLICT {
 			k.Reason = []byte(aboutOthers(ctx, m, string(k.GetReason())))
 		}
 	}
-	return slices.DeleteFunc(keys, func(k *api.PendingKey) bool { return !rights.May(access.Read, string(k.GetPath())) })
+	return slices.DeleteFunc(keys, func(k *api.PendingKey) bool {
+		return !rights.May(access.Read, string(k.GetPath())) || !modes.Shows(ctx, string(k.GetPath()))
+	})
 }
 
 // aboutOthers returns a reason that may name any path of an under-store, as far as the caller may know it.
@@ -99,7 +101,7 @@ func (s *Server) Flush(ctx context.Context, r *api.FlushRequest) (*api.FlushRepl
 				var failed []*api.PendingKey
 				reply.Done, failed, err = s.Uploader.Flush(ctx, at.Mount, at.Path, reply.GetMark())
 				reply.MoreFailed = reply.GetMoreFailed() || len(failed) > writeback.MaxFailed // also the caller's may be among the others
-				reply.Failed = append(reply.Failed, readable(ctx, at.Mount, failed)...)
+				reply.Failed = append(reply.Failed, s.readable(ctx, at.Mount, failed)...)
 			}
 		}
 		b := s.Uploader.Backlog(asked.Mount)
@@ -137,7 +139,7 @@ func (s *Server) ListPending(ctx context.Context, r *api.ListPendingRequest) (*a
 	}
 	at := s.throughLinks(places[i])[0]
 	keys, next, err := s.Uploader.List(at.Mount, at.Path, cursor)
-	if reply.Keys = readable(ctx, at.Mount, keys); next != "" {
+	if reply.Keys = s.readable(ctx, at.Mount, keys); next != "" {
 		reply.Cursor = append(binary.BigEndian.AppendUint64(nil, places[i].Mount.ID), next...)
 	} else if i+1 < len(places) {
 		reply.Cursor = binary.BigEndian.AppendUint64(nil, places[i+1].Mount.ID)
@@ -149,6 +151,9 @@ func (s *Server) ListPending(ctx context.Context, r *api.ListPendingRequest) (*a
 func (s *Server) DiscardPending(ctx context.Context, r *api.DiscardPendingRequest) (*api.DiscardPendingReply, error) {
 	places, err := s.places(ctx, string(r.GetPath()))
 	for _, at := range places {
+		if err := s.mayDiscard(ctx, at, r.GetAll()); err != nil {
+			return nil, err
+		}
 		given, err := s.Uploader.Discard(ctx, at.Mount, at.Path, r.GetAll())
 		if err != nil || len(given) > 0 {
 			var paths []string
@@ -159,6 +164,24 @@ func (s *Server) DiscardPending(ctx context.Context, r *api.DiscardPendingReques
 		}
 	}
 	return &api.DiscardPendingReply{Done: true}, err
+}
+
+// mayDiscard refuses a place with a change to discard whose name the caller could not remove.
+func (s *Service) mayDiscard(ctx context.Context, at namespace.Place, all bool) error {
+	modes := s.Modes.For(ctx)
+	for cursor := ""; modes != nil; {
+		keys, next, err := s.Uploader.List(at.Mount, at.Path, cursor)
+		for _, k := range keys {
+			goes := all || k.GetState() == api.PendingKey_STATE_REFUSED || k.GetState() == api.PendingKey_STATE_CONFLICT
+			if goes && err == nil {
+				err = modes.Remove(ctx, string(k.GetPath()))
+			}
+		}
+		if cursor = next; err != nil || next == "" {
+			return err
+		}
+	}
+	return nil
 }
 
 // flush waits until the under-store has what is committed at and below a path, or fails with the

@@ -245,7 +245,7 @@ func (r *rig) elect(earlier *leader) {
 			Uncover:    func(context.Context, fsm.Mount) error { return r.setThrough(true) },
 		})
 		s.Namespace.UseOverlay(Overlay{s})
-		l.Server = &Server{Service: s, Entry: func(f *namespace.File, _ bool) (*api.Entry, error) {
+		l.Server = &Server{Service: s, Entry: func(_ context.Context, f *namespace.File, _ bool) (*api.Entry, error) {
 			return &api.Entry{Path: []byte(f.Path), Tag: []byte(f.Info.Tag), Size: f.Info.Size, Attr: wire.FromAttr(f.Info.Attr)}, nil
 		}}
 		s.Uploader = writeback.New(writeback.Deps{Trees: uploads{s}, Workers: worker{r}, Stores: uploads{s}, Log: log})

@@ -10,6 +10,7 @@ import (
 	"millrace/api/wire"
 	"millrace/block"
 	"millrace/cachemaster/fsm"
+	"millrace/cachemaster/internal/modes"
 	"millrace/cachemaster/tree"
 	"millrace/internal/access"
 	"millrace/internal/errs"
@@ -70,6 +71,7 @@ func (s *Server) Commit(ctx context.Context, r *api.TreeCommitRequest) (*api.Tre
 		return nil, errs.Errorf(errs.Invalid, "it is no commit")
 	}
 	c, commit := &check{rights: wire.ToRights(r.GetRights())}, op.GetCommit()
+	ctx = modes.Resume(ctx, r.GetRights().GetAccount())
 	byName := commit.GetInode() == 0
 	err = s.prepare(ctx, func(t *tree.Tx) (err error) {
 		if c.mount, err = s.writableMount(op.GetVolume()); err != nil || byName || commit.GetCopyUp() {
@@ -104,11 +106,11 @@ func (s *Server) commitChecked(ctx context.Context, op *api.TreeOp, c *check, by
 		return s.askForCopyUp(c.mount, result)
 	}
 	if s.announce(c.mount, inodeOf(result), c.paths...); !byName || result.GetExpired() {
-		return s.changeReply(c.mount, result, c.rights)
+		return s.changeReply(ctx, c.mount, result, c.rights)
 	}
 	s.Stored(c.paths[0])
 	below, _ := nspath.Rel(c.paths[0], string(c.mount.Path))
-	e, err := s.entry(c.mount, inodeOf(result), below, true)
+	e, err := s.entry(ctx, c.mount, inodeOf(result), below, true)
 	return &api.TreeChangeReply{Entry: e}, err
 }
 
@@ -158,7 +160,7 @@ func (s *Server) StatFile(ctx context.Context, r *api.StatFileRequest) (*api.Tre
 	} else if err != nil {
 		return nil, err
 	}
-	e, err := s.entry(m, n, string(r.GetPath()), false)
+	e, err := s.entry(ctx, m, n, string(r.GetPath()), false)
 	return &api.TreeLookupReply{Entry: e}, err
 }
 
@@ -169,7 +171,8 @@ func (s *Server) Extents(ctx context.Context, r *api.ExtentsRequest) (*api.Exten
 		return nil, errs.Errorf(errs.Invalid, "%v is not within the file", wanted)
 	}
 	reply := &api.ExtentsReply{End: wanted.End(), Places: make(map[uint64]*api.SegmentPlaces)}
-	return reply, s.read(ctx, func(t *tree.Tx) error {
+	var inode uint64
+	err := s.read(ctx, func(t *tree.Tx) error {
 		id, _ := tree.ParseTag(string(r.GetTag()))
 		if id == 0 && r.GetSize() == 0 {
 			return nil
@@ -182,7 +185,7 @@ func (s *Server) Extents(ctx context.Context, r *api.ExtentsRequest) (*api.Exten
 		if err := s.checkReader(t, r, n); err != nil {
 			return err
 		}
-		if r.GetWithHeaders() {
+		if inode = n.ID; r.GetWithHeaders() {
 			reply.Headers, reply.MtimeNs = content.GetHeaders(), n.GetMtimeNs()
 		}
 		if reply.Object = content.GetOrigin(); reply.GetObject() != nil {
@@ -190,6 +193,10 @@ func (s *Server) Extents(ctx context.Context, r *api.ExtentsRequest) (*api.Exten
 		}
 		return s.addPlaces(t, id, wanted, reply)
 	})
+	if err == nil && r.GetSize() > 0 {
+		err = s.mayUse(modes.Resume(ctx, r.GetRights().GetAccount()), inode, access.MayRead)
+	}
+	return reply, err
 }
 
 // readInode returns the file through which a content is read. That may be none: a content outlives

@@ -13,6 +13,7 @@ import (
 	"millrace/cachemaster/internal/await"
 	"millrace/cachemaster/internal/invalidation"
 	"millrace/cachemaster/internal/members"
+	"millrace/cachemaster/internal/modes"
 	"millrace/cachemaster/namespace"
 	"millrace/cachemaster/tree"
 	"millrace/cachemaster/upkeep"
@@ -48,6 +49,7 @@ type Deps struct {
 	Store   Trees
 	Members *members.Table
 	Workers *members.Pool
+	Modes   *modes.Guard
 	// UseFeature and CheckFeature are features.Gate.Use and Check.
 	UseFeature, CheckFeature func(ctx context.Context, names ...string) error
 	// UseIfKnown is features.Gate.UseIfKnown.
@@ -102,7 +104,7 @@ type Server struct {
 	*Service
 
 	// Entry describes a file to clients.
-	Entry func(f *namespace.File, withTicket bool) (*api.Entry, error)
+	Entry func(ctx context.Context, f *namespace.File, withTicket bool) (*api.Entry, error)
 }
 
 // read calls f with trees that have all changes which were confirmed before the call.
@@ -141,6 +143,9 @@ func (s *Service) writableMount(volume uint64) (fsm.Mount, error) {
 
 // apply commits an operation in a mount, or in none. A refusal by the trees is an error.
 func (s *Service) apply(ctx context.Context, m fsm.Mount, op *api.TreeOp) (*api.TreeResult, error) {
+	if err := s.checkModes(ctx, m, op); err != nil {
+		return nil, err
+	}
 	quota, _ := ufs.ParseQuota(m.Options) // it was checked when it was set
 	op.Volume, op.TimeNs, op.QuotaBytes, op.QuotaInodes = m.ID, s.Clock.Now().UnixNano(), quota.Bytes, quota.Inodes
 	result, err := s.Raft.ApplyTree(ctx, op)

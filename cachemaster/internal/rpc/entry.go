@@ -1,18 +1,46 @@
 package rpc
 
 import (
+	"cmp"
+	"context"
 	"strings"
 
 	"millrace/api"
 	"millrace/api/wire"
+	"millrace/cachemaster/internal/authz"
 	"millrace/cachemaster/internal/convert"
+	"millrace/cachemaster/internal/modes"
 	"millrace/cachemaster/namespace"
 	"millrace/internal/errs"
 	"millrace/ufs"
 )
 
-// entry describes f to clients. The bytes of all its fields are in one array.
-func (d *Deps) entry(f *namespace.File, withTicket bool) (*api.Entry, error) {
+// entry describes f to the caller.
+func (d *Deps) entry(ctx context.Context, f *namespace.File, withTicket bool) (*api.Entry, error) {
+	return d.checkedEntry(ctx, d.Modes.For(ctx), f, withTicket)
+}
+
+// checkedEntry is the one way of a ticket to a client. A file that modes close to the caller has none.
+func (d *Deps) checkedEntry(ctx context.Context, c *modes.Checker, f *namespace.File, withTicket bool) (*api.Entry, error) {
+	v, err := c.File(ctx, f)
+	if err != nil {
+		return nil, err
+	}
+	withTicket = withTicket && v.Denied == nil && f.Info.Type == ufs.File
+	covered := withTicket && d.Modes.Covers(f.Mount)
+	var key []byte
+	if caller := authz.CallerOf(ctx); covered && cmp.Or(caller.Rights.Account, caller.Maker) != nil { // others need no signature
+		key = d.Modes.Key(f.Mount)
+	}
+	e, err := d.describe(f, withTicket, key)
+	if err == nil {
+		e.Restricted = covered && !v.Public && !d.Modes.Off
+	}
+	return e, err
+}
+
+// describe signs the ticket if it is given a key. The bytes of all fields are in one array.
+func (d *Deps) describe(f *namespace.File, withTicket bool, key []byte) (*api.Entry, error) {
 	e := &api.Entry{Type: api.FileType_FILE_TYPE_DIR, MountId: f.Mount.ID}
 	mtime, err := d.DirTimes.ModTime(f)
 	if err != nil {
@@ -29,6 +57,9 @@ func (d *Deps) entry(f *namespace.File, withTicket bool) (*api.Entry, error) {
 		return e, nil
 	}
 	t := d.Namespace.Ticket(f)
+	if key != nil && t.Signature == nil {
+		t.Signature = t.SignatureBy(key)
+	}
 	b := make([]byte, 0, len(f.Path)+2*len(t.Tag)+len(t.FileID)+ticketOverhead+len(t.Path)+len(t.Signature))
 	b, e.Path = field(b, append(b, f.Path...))
 	b, e.Tag = field(b, append(b, f.Info.Tag...))

@@ -16,6 +16,7 @@ import (
 	"millrace/cachemaster/internal/authz"
 	"millrace/cachemaster/internal/invalidation"
 	"millrace/cachemaster/internal/members"
+	"millrace/cachemaster/internal/modes"
 	"millrace/cachemaster/namespace"
 	"millrace/internal/access"
 	"millrace/internal/errs"
@@ -59,7 +60,7 @@ func (s *namespaceService) Stat(ctx context.Context, r *api.StatRequest) (*api.S
 	if err != nil {
 		return nil, err
 	}
-	e, err := s.entry(&f, r.GetWithTicket())
+	e, err := s.entry(ctx, &f, r.GetWithTicket())
 	if err != nil {
 		return nil, err
 	}
@@ -95,7 +96,7 @@ func (s *namespaceService) List(r *api.ListRequest, stream grpc.ServerStreamingS
 	if err != nil {
 		return err
 	}
-	b := listBatcher{s: s, r: r, index: index, stream: stream}
+	b := listBatcher{s: s, r: r, index: index, stream: stream, modes: s.Modes.For(ctx)}
 	p, scope := string(r.GetPath()), invalidation.Children
 	if r.GetRecursive() {
 		scope = invalidation.Tree
@@ -103,7 +104,7 @@ func (s *namespaceService) List(r *api.ListRequest, stream grpc.ServerStreamingS
 	s.Invalidations.Hold(r.GetSubscriber(), p, scope)
 	var leftOut func(ufs.LeftOut)
 	if r.GetWithLeftOut() {
-		leftOut = b.leaveOut
+		leftOut = b.modes.LeftOut(ctx, b.leaveOut)
 	}
 	part := namespace.Part{After: string(r.GetStartAfter())}
 	if asked := r.GetPart(); asked != nil {
@@ -113,7 +114,7 @@ func (s *namespaceService) List(r *api.ListRequest, stream grpc.ServerStreamingS
 	var files iter.Seq2[namespace.File, error]
 	switch {
 	case r.GetRecursive():
-		files = s.readableFiles(ctx, p, part, leftOut)
+		files = b.modes.Files(ctx, p, s.readableFiles(ctx, p, part, leftOut), leftOut)
 	case r.GetPart() != nil:
 		files = s.Namespace.Ordered(ctx, p, part, leftOut)
 	case part.After != "":
@@ -146,6 +147,7 @@ type listBatcher struct {
 	s      *namespaceService
 	r      *api.ListRequest
 	index  uint64
+	modes  *modes.Checker
 	stream grpc.ServerStreamingServer[api.ListReply]
 
 	added      int // entries, those that were sent included
@@ -174,8 +176,8 @@ func (b *listBatcher) add(f *namespace.File) error {
 	if b.err != nil {
 		return b.err
 	}
-	e, err := b.s.entry(f, b.r.GetWithTickets())
-	if err != nil && b.r.GetWithLeftOut() { // its path or tag is too long
+	e, err := b.s.checkedEntry(b.stream.Context(), b.modes, f, b.r.GetWithTickets())
+	if errors.Is(err, errs.Invalid) && b.r.GetWithLeftOut() { // its path or tag is too long
 		o := ufs.LeftOut{Path: f.Info.Path, Err: err}
 		b.leaveOut(b.s.Namespace.Omit(f.Mount, o))
 		return b.err
@@ -231,7 +233,7 @@ func (s *namespaceService) Locate(ctx context.Context, r *api.LocateRequest) (*a
 	if err != nil {
 		return nil, err
 	}
-	e, err := s.entry(&f, false)
+	e, err := s.entry(ctx, &f, false)
 	if err != nil {
 		return nil, err
 	}

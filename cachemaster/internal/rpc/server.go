@@ -21,6 +21,7 @@ import (
 	"millrace/cachemaster/internal/invalidation"
 	"millrace/cachemaster/internal/members"
 	"millrace/cachemaster/internal/metrics"
+	"millrace/cachemaster/internal/modes"
 	"millrace/cachemaster/internal/mounts"
 	"millrace/cachemaster/internal/native"
 	"millrace/cachemaster/internal/replica"
@@ -47,6 +48,7 @@ type Deps struct {
 	Store     *fsm.Store
 	Namespace *namespace.Namespace
 	Editor    *edit.Editor
+	Modes     *modes.Guard
 	DirTimes  *dirtimes.Times
 	Members   *members.Table
 	Workers   *members.Pool
@@ -72,7 +74,7 @@ type Deps struct {
 
 // NewServer returns a server with all services of a master.
 func NewServer(d Deps) *grpc.Server {
-	authorizer, gate := authz.New(d.Raft, d.Security, d.Now), memberGate{d.Raft}
+	authorizer, gate := authz.New(d.Raft, d.Security, d.Modes, d.Now), memberGate{d.Raft}
 	s := grpc.NewServer(append(rpcconn.ServerOptions(d.Security),
 		grpc.ChainUnaryInterceptor(authorizer.Unary, gate.unary),
 		grpc.ChainStreamInterceptor(authorizer.Stream, gate.stream),

@@ -18,13 +18,13 @@ func (s *namespaceService) Usage(ctx context.Context, r *api.UsageRequest) (*api
 	if err := s.Raft.Confirm(ctx); err != nil {
 		return nil, err
 	}
-	reply := &api.UsageReply{}
+	reply, modes, p := &api.UsageReply{}, s.Modes.For(ctx), string(r.GetPath())
 	var leftOut func(ufs.LeftOut)
 	if r.GetWithLeftOut() {
-		leftOut = (&usageLeftOut{reply: reply}).add
+		leftOut = modes.LeftOut(ctx, (&usageLeftOut{reply: reply}).add)
 	}
 	cached := usageCached{reply: reply, conns: s.Workers, workers: s.Members.Live()}
-	for f, err := range s.Namespace.FilesAt(ctx, string(r.GetPath()), "", false, leftOut) {
+	for f, err := range modes.Files(ctx, p, s.Namespace.FilesAt(ctx, p, "", false, leftOut), leftOut) {
 		if err != nil {
 			return nil, err
 		}

@@ -15,7 +15,9 @@ import (
 	"millrace/cachemaster/internal/authz"
 	"millrace/cachemaster/internal/convert"
 	"millrace/cachemaster/internal/invalidation"
+	"millrace/cachemaster/internal/modes"
 	"millrace/cachemaster/namespace"
+	"millrace/internal/access"
 	"millrace/internal/errs"
 	"millrace/ufs"
 )
@@ -85,7 +87,7 @@ func (s *writeService) OpenWrite(ctx context.Context, r *api.OpenWriteRequest) (
 	if f == nil {
 		return &api.OpenWriteReply{MountId: at.Mount.ID}, err
 	}
-	e, err := s.entry(f, true)
+	e, err := s.entry(ctx, f, true)
 	return &api.OpenWriteReply{Entry: e, ValidMs: f.Valid.Milliseconds(), MountId: f.Mount.ID}, err
 }
 
@@ -97,7 +99,7 @@ func (s *writeService) openThrough(ctx context.Context, at namespace.Place) (*ap
 		return reply, err
 	}
 	reply.TreeTag = []byte(treeTag)
-	reply.Entry, err = s.entry(new(s.Namespace.Describe(at.Mount, info)), true)
+	reply.Entry, err = s.entry(ctx, new(s.Namespace.Describe(at.Mount, info)), true)
 	return reply, err
 }
 
@@ -148,21 +150,39 @@ func (s *writeService) Edit(stream editStream) error {
 	if err := s.DirTimes.Secure(ctx, changed...); err != nil {
 		return err
 	}
-	paths, trees := changed, []string(nil)
-	if r.GetOp() == api.EditOp_EDIT_OP_RENAME && f != nil && f.Info.Type == ufs.Dir || r.GetDir() {
-		paths, trees = nil, changed
-	}
+	paths, trees := s.reachOf(r, f, changed)
 	if err := s.Invalidations.AwaitHolders(ctx, r.GetSubscriber(), paths, trees); err != nil {
 		return err
 	}
 	reply := &api.EditReply{}
 	if f != nil {
 		reply.ValidMs = f.Valid.Milliseconds()
-		if reply.Entry, err = s.entry(f, true); err != nil {
+		if reply.Entry, err = s.entry(ctx, f, true); err != nil {
 			return err
 		}
 	}
 	return stream.Send(reply)
+}
+
+// reachOf returns the paths that an edit has changed, by themselves or with all that is below them.
+func (s *writeService) reachOf(r *api.EditRequest, f *namespace.File, changed []string) (paths, trees []string) {
+	switch isDir := f != nil && f.Info.Type == ufs.Dir; {
+	case isDir && r.GetOp() == api.EditOp_EDIT_OP_SET_ATTR && modes.Closes(r.GetAttr()) && f.Info.Attr.IsKept() && f.Mount.Native == nil:
+		s.Invalidations.Written(nil, changed)
+	case isDir && r.GetOp() == api.EditOp_EDIT_OP_RENAME, r.GetDir():
+	default:
+		return changed, nil
+	}
+	return nil, changed
+}
+
+// asMaker has a user of another host own a new directory. The worker there knows that user, who
+// could otherwise put no file into it.
+func asMaker(ctx context.Context, r *api.EditRequest) context.Context {
+	if c := authz.CallerOf(ctx); r.GetOp() == api.EditOp_EDIT_OP_MKDIR && wire.ToChange(r.GetAttr()).UID == nil {
+		return access.WithAccount(ctx, cmp.Or(c.Rights.Account, c.Maker))
+	}
+	return ctx
 }
 
 // resultPath returns the path whose entry answers an edit.
@@ -180,7 +200,7 @@ func (s *writeService) edit(stream editStream, r *api.EditRequest, deposed <-cha
 	defer cancel()
 	detach := context.AfterFunc(stream.Context(), cancel)
 	defer detach()
-	f, err := s.Editor.Do(ctx, editOf(r), func(f edit.Found) error {
+	f, err := s.Modes.Edit(asMaker(ctx, r), editOf(r), func(f edit.Found) error {
 		detach()
 		found := &api.EditFound{Dir: f.Dir, Tag: []byte(f.Tag), Size: f.Size, MtimeNs: f.MTime, Cached: f.Cached}
 		if err := stream.Send(&api.EditReply{Found: found}); err != nil {

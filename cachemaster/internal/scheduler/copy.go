@@ -37,6 +37,9 @@ func (s *Scheduler) StartCopy(ctx context.Context, r *api.StartCopyRequest) (*ap
 	if spec.MaxDelete != nil || spec.BackupDir != "" || spec.IgnoreETags {
 		features = append(features, feature.CopyOptions)
 	}
+	if spec.Account = s.Writing.Modes.For(ctx).Record(); spec.Account != "" {
+		features = append(features, feature.JobAccounts)
+	}
 	o := loadOptionsOf(r.GetOptions())
 	err := o.Validate()
 	if o.MetadataOnly || o.Replicas > 0 || o.Medium != "" || o.Fill {

@@ -4,9 +4,11 @@ import (
 	"context"
 
 	"millrace/api"
+	"millrace/cachemaster/internal/modes"
 	"millrace/cachemaster/namespace"
 	"millrace/cachemaster/tree"
 	"millrace/internal/access"
+	"millrace/internal/attr"
 	"millrace/internal/errs"
 	"millrace/internal/nspath"
 )
@@ -18,6 +20,7 @@ type attempt struct {
 	run    *run
 	source namespace.Place
 	spool  *spool
+	maker  *access.Account // nil if modes do not apply
 
 	number  uint64
 	root    uint64
@@ -25,7 +28,8 @@ type attempt struct {
 }
 
 func (s *Service) attempt(ctx context.Context, j tree.Snapshot, r *run) (err error) {
-	a := &attempt{s: s, job: j, run: r, leftOut: &api.SnapshotTotals{}}
+	ctx = modes.Resume(ctx, j.GetAccount())
+	a := &attempt{s: s, job: j, run: r, maker: access.AccountIn(ctx), leftOut: &api.SnapshotTotals{}}
 	slots, list := s.runs.objects, a.listObjects
 	if j.GetMethod() == share {
 		slots, list = s.runs.trees, a.listTree
@@ -70,6 +74,13 @@ func (a *attempt) note(node *api.TreeNode, size int64) error {
 	}
 	if a.job.GetConfined() && access.LeadsAnywhere(string(n.GetTarget())) {
 		n.Opaque = true
+	}
+	if a.maker != nil && n.Exists() {
+		own := modes.Copied(a.maker, attr.Change{Mode: &n.Mode, UID: &n.Uid, GID: &n.Gid}, n.IsDir())
+		n.Mode, n.Uid, n.Gid = *own.Mode, *own.UID, *own.GID
+		if modes.IsDevice(n.Type(), n.GetDevice()) {
+			return errs.Errorf(errs.Permission, "only an administrator may copy the device %q", node.GetName())
+		}
 	}
 	return a.spool.add(node)
 }

@@ -41,6 +41,7 @@ func (a *attempt) listObjects(ctx context.Context) error {
 	w.line = func(info ufs.Info) (*manifest.Line, error) {
 		return a.s.Namespace.IndexLine(ctx, a.source.Mount, &info)
 	}
+	w.modes = newSourceModes(ctx, a, store)
 	if v, ok := ufs.As[ufs.Versioner](store); ok && a.job.GetMethod() == versions {
 		w.object = probed(ctx, store, v.VersionIDs(ctx, a.source.Path))
 	}
@@ -89,6 +90,7 @@ type objectWalk struct {
 
 	object func(ufs.Info) (ufs.Object, error)
 	line   func(ufs.Info) (*manifest.Line, error)
+	modes  func(ufs.Info) (*attr.Attr, error)
 	parent tree.Inode // of the snapshot, whose owner its files get
 	open   []openDir  // from the top down to the last name
 }
@@ -162,18 +164,25 @@ func (w *objectWalk) add(names []string, info ufs.Info) error {
 	return nil
 }
 
-func (w *objectWalk) openDir(name string, info ufs.Info) error {
+func (w *objectWalk) openDir(name string, info ufs.Info) (err error) {
+	info.Type = ufs.Dir
+	if info.Attr, err = w.modes(info); err != nil {
+		return err
+	}
 	node := &api.TreeNode{Index: w.spool.inodes, Name: []byte(name), Inode: w.inodeOf(syscall.S_IFDIR|0o755, info)}
 	if len(w.open) > 0 {
 		node.Dir = w.open[len(w.open)-1].index
 	}
-	err := w.noteAt(ufs.Info{Path: info.Path, Type: ufs.Dir}, node)
+	err = w.noteAt(ufs.Info{Path: info.Path, Type: ufs.Dir}, node)
 	w.open = append(w.open, openDir{name: name, index: node.GetIndex()})
 	return err
 }
 
 func (w *objectWalk) addFile(dir uint64, name string, info ufs.Info) error {
 	obj, err := w.object(info)
+	if err == nil {
+		info.Attr, err = w.modes(info)
+	}
 	if err != nil {
 		return err
 	}

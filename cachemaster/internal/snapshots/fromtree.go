@@ -12,6 +12,10 @@ import (
 
 // listTree spools a native tree as it is at one instant.
 func (a *attempt) listTree(ctx context.Context) error {
+	modes := a.s.Modes.For(ctx)
+	if err := modes.Read(ctx, string(a.job.GetSource())); err != nil {
+		return err
+	}
 	var seen errgroup.Group
 	err := a.s.Store.TreesAtOnce(func(t *tree.Tx) error {
 		thaw := &api.TreeSnapshotStep{Step: &api.TreeSnapshotStep_Seen{Seen: t.Counter()}}
@@ -20,6 +24,9 @@ func (a *attempt) listTree(ctx context.Context) error {
 			return err
 		})
 		top, err := t.Resolve(a.source.Mount.ID, a.source.Path, true)
+		if err == nil {
+			err = modes.ReadTree(ctx, t, a.source.Mount, top)
+		}
 		if err != nil {
 			return err
 		}

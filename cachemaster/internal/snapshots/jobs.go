@@ -142,6 +142,10 @@ func (v jobService) WatchJob(r *api.WatchJobRequest, stream grpc.ServerStreaming
 	}
 }
 
+func (v jobService) mayChange(ctx context.Context, id uint64, target string) error {
+	return cmp.Or(authz.CallerOf(ctx).Rights.Check(access.Write, target), v.s.Store.Trees(func(t *tree.Tx) error { return v.s.mayEnd(ctx, t, id) }))
+}
+
 // CancelJob implements api.JobServiceServer.
 func (v jobService) CancelJob(ctx context.Context, r *api.CancelJobRequest) (*api.Job, error) {
 	if _, own := numberOf(r.GetId()); !own {
@@ -149,7 +153,7 @@ func (v jobService) CancelJob(ctx context.Context, r *api.CancelJobRequest) (*ap
 	}
 	j, out, err := v.find(ctx, r.GetId())
 	if err == nil {
-		err = authz.CallerOf(ctx).Rights.Check(access.Write, string(out.GetSnapshot().GetTarget()))
+		err = v.mayChange(ctx, j.ID, string(out.GetSnapshot().GetTarget()))
 	}
 	if err != nil {
 		return nil, err
@@ -245,7 +249,7 @@ func (v jobService) RemoveSchedule(ctx context.Context, r *api.RemoveScheduleReq
 	}
 	dir := string(all[i].GetSnapshot().GetTarget())
 	at, err := v.s.targetAt(dir)
-	if err = cmp.Or(authz.CallerOf(ctx).Rights.Check(access.Write, dir), err); err == nil {
+	if err = cmp.Or(v.mayChange(ctx, number, dir), err); err == nil {
 		_, err = v.s.step(ctx, at.Mount.ID, &api.TreeSnapshotStep{Id: number, Step: &api.TreeSnapshotStep_Unschedule{Unschedule: true}}, request)
 	}
 	return &api.RemoveScheduleReply{LastJob: all[i].GetLastJob()}, err

@@ -12,6 +12,7 @@ import (
 	"millrace/cachemaster/fsm"
 	"millrace/cachemaster/internal/authz"
 	"millrace/cachemaster/internal/await"
+	"millrace/cachemaster/internal/modes"
 	"millrace/cachemaster/namespace"
 	"millrace/cachemaster/tree"
 	"millrace/internal/access"
@@ -133,7 +134,7 @@ func (s *Service) prune(ctx context.Context, sc tree.Schedule, made []uint64) er
 
 // runDue submits the next job of a schedule, or records why there is none this time.
 func (s *Service) runDue(ctx context.Context, sc tree.Schedule) error {
-	soon, cancel := context.WithTimeout(ctx, planTimeout)
+	soon, cancel := context.WithTimeout(modes.Resume(ctx, sc.GetAccount()), planTimeout)
 	defer cancel()
 	target := path.Join(s.absolute(sc.GetVolume(), string(sc.GetDir())), s.Clock.Now().UTC().Format(nameLayout))
 	var p plan

@@ -16,6 +16,7 @@ import (
 	"millrace/cachemaster/internal/await"
 	"millrace/cachemaster/internal/convert"
 	"millrace/cachemaster/internal/members"
+	"millrace/cachemaster/internal/modes"
 	"millrace/cachemaster/namespace"
 	"millrace/cachemaster/tree"
 	"millrace/internal/access"
@@ -61,6 +62,7 @@ type Deps struct {
 	Volumes   Volumes
 	Namespace *namespace.Namespace
 	Stores    *namespace.Stores
+	Modes     *modes.Guard
 	Workers   func() []members.Worker // that are live
 	// UseFeature is features.Gate.Use.
 	UseFeature func(ctx context.Context, names ...string) error
@@ -234,7 +236,10 @@ func (s *Service) RemoveSnapshot(ctx context.Context, r *api.RemoveSnapshotReque
 		} else {
 			step, err = removal(t, at)
 		}
-		return err
+		if err != nil {
+			return err
+		}
+		return s.mayEnd(ctx, t, step.GetId())
 	})
 	if err != nil {
 		return nil, err
@@ -244,6 +249,20 @@ func (s *Service) RemoveSnapshot(ctx context.Context, r *api.RemoveSnapshotReque
 		s.Volumes.Changed(string(r.GetPath()))
 	}
 	return &api.RemoveSnapshotReply{Id: result.GetId()}, err
+}
+
+// mayEnd refuses an account the job, snapshot or schedule of somebody else.
+func (s *Service) mayEnd(ctx context.Context, t *tree.Tx, id uint64) error {
+	maker := cmp.Or(t.Job(id).GetAccount(), t.Snapshot(id).GetAccount())
+	for _, sc := range t.Schedules() {
+		if sc.ID == id {
+			maker = sc.GetAccount()
+		}
+	}
+	if s.Modes.For(ctx).Controls(maker) {
+		return nil
+	}
+	return errs.Errorf(errs.Permission, "somebody else has made it").WithHint("ask that user or an administrator")
 }
 
 // removal returns the step that removes the snapshot at a place, or cancels the job that makes one.

@@ -53,7 +53,7 @@ func (s *Service) CreateSnapshot(ctx context.Context, r *api.CreateSnapshotReque
 	}
 	p.job.Clone, p.job.Confined = r.GetClone(), !authz.CallerOf(ctx).Rights.May(access.Write, string(p.target.Mount.Path))
 	if schedule != nil {
-		schedule.Confined = p.job.GetConfined()
+		schedule.Confined, schedule.Account = p.job.GetConfined(), p.job.GetAccount()
 	}
 	reply.Id, err = s.submit(ctx, p, schedule, request)
 	return reply, err
@@ -87,7 +87,7 @@ func (s *Service) plan(ctx context.Context, source, target string, asked api.Sna
 		return p, err
 	}
 	from := found.Mount
-	p.job = &api.TreeSnapshot{Source: []byte(source), SourceMount: from.ID, Target: []byte(p.target.Path), Method: asked}
+	p.job = &api.TreeSnapshot{Source: []byte(source), SourceMount: from.ID, Target: []byte(p.target.Path), Method: asked, Account: s.Modes.For(ctx).Record()}
 	switch {
 	case from.ID == 0 || s.Namespace.MountBelow(source, "") != "":
 		return p, errs.Errorf(errs.CrossStore, "%s is not within one under-store", source).WithHint("take each under-store by itself")
@@ -140,7 +140,11 @@ func (s *Service) chooseMethod(ctx context.Context, p *plan, source namespace.Fi
 
 // submit returns the job's ID.
 func (s *Service) submit(ctx context.Context, p plan, schedule *api.TreeSchedule, request []byte) (uint64, error) {
-	if err := s.UseFeature(ctx, feature.Snapshots); err != nil {
+	features := []string{feature.Snapshots}
+	if p.job.GetAccount() != "" {
+		features = append(features, feature.JobAccounts)
+	}
+	if err := s.UseFeature(ctx, features...); err != nil {
 		return 0, err
 	}
 	dirPath, name := ufs.Split(p.target.Path)

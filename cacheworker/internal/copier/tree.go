@@ -99,7 +99,7 @@ func (w treeDraft) do(ctx context.Context, r *api.DraftRequest, data []byte) (*a
 			r = proto.CloneOf(r) // a commit that has begun still reads the one before
 			r.Commit.UntilMs = time.Now().Add(commitTimeout).UnixMilli()
 		}
-		reply, err := w.f.s.cfg.Tree.Do(ctx, native.Request{DraftRequest: r, Mount: m, Below: below, Rights: access.All("copy job")}, data)
+		reply, err := w.f.s.cfg.Tree.Do(ctx, native.Request{DraftRequest: r, Mount: m, Below: below, Rights: w.rights()}, data)
 		switch {
 		case err != nil:
 			return nil, err
@@ -112,4 +112,10 @@ func (w treeDraft) do(ctx context.Context, r *api.DraftRequest, data []byte) (*a
 			return nil, err
 		}
 	}
+}
+
+func (w treeDraft) rights() access.Rights {
+	r := access.All("copy job")
+	r.Account = access.DecodeAccount(w.f.target.GetAccount())
+	return r
 }

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"millrace/block"
+	"millrace/internal/access"
 	"millrace/internal/errs"
 )
 
@@ -97,7 +98,7 @@ func (f *Reader) renew(ctx context.Context) error {
 	case err != nil:
 		return err
 	case v.Ticket == nil:
-		return errs.E(errs.Internal, "", "", errors.New("the master gave no ticket"))
+		return access.ErrUnreadable
 	}
 	f.ticket.Store(v.Ticket)
 	return nil

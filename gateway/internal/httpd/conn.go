@@ -12,6 +12,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"millrace/internal/access"
 	"millrace/internal/peercred"
 	"millrace/internal/security"
 )
@@ -44,6 +45,7 @@ func (l listener) Accept() (net.Conn, error) {
 	}
 	plain := &conn{TCPConn: tcp, raw: raw, deadline: stallDeadline{stall: l.stall}}
 	plain.user = sync.OnceValues(func() (int, bool) { return peercred.Local(tcp) })
+	plain.account = sync.OnceValue(func() *access.Account { return l.through.AccountOf(tcp) })
 	if !l.through.On() {
 		return plain, nil
 	}
@@ -106,6 +108,14 @@ func UserOf(ctx context.Context) (uid int, local bool) {
 	return peercred.Unknown, false
 }
 
+// AccountOf is security.Transport.AccountOf for a request's connection.
+func AccountOf(ctx context.Context) *access.Account {
+	if c := socketOf(ctx); c != nil {
+		return c.account()
+	}
+	return nil
+}
+
 // socketOf returns the TCP connection of a request; nil if it has none.
 func socketOf(ctx context.Context) *conn {
 	switch c := ctx.Value(connKey{}).(type) {
@@ -165,8 +175,9 @@ type conn struct {
 	deadline stallDeadline
 	// more says that lent bytes follow what is written, so that the kernel waits for them
 	// before it sends a packet that is not full.
-	more bool
-	user func() (uid int, local bool) // asks the kernel once
+	more    bool
+	user    func() (uid int, local bool) // asks the kernel once
+	account func() *access.Account
 }
 
 // connKey is the context key of a request's connection.

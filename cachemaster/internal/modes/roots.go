@@ -1,0 +1,45 @@
+package modes
+
+import (
+	"context"
+	"time"
+
+	"millrace/cachemaster/fsm"
+	"millrace/cachemaster/namespace"
+	"millrace/internal/access"
+	"millrace/internal/attr"
+)
+
+// rootTimeout bounds the wait for attributes that the guard can do without.
+const rootTimeout = time.Second
+
+type knownRoot struct {
+	attr  *attr.Attr
+	asked time.Time
+}
+
+// rootAttr returns the attributes of a file system's root, given those that the namespace shows. It shows
+// none under write-back, or when the under-store is slow. During an outage the last ones hold.
+func (g *Guard) rootAttr(ctx context.Context, m fsm.Mount, shown *attr.Attr) (*attr.Attr, error) {
+	if access.HasMode(shown) {
+		g.roots.Add(m.ID, knownRoot{shown, time.Now()})
+		return shown, nil
+	}
+	last, known := g.roots.Get(m.ID)
+	if known && time.Since(last.asked) < access.Fresh {
+		return last.attr, nil
+	}
+	optional := known || m.Back != nil // which goes on without its under-store
+	if optional {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(context.WithoutCancel(ctx), rootTimeout)
+		defer cancel()
+	}
+	if info, err := g.Namespace.Below(ctx, namespace.Place{Mount: m}); err == nil {
+		last.attr = info.Attr
+	} else if !optional {
+		return nil, err
+	}
+	g.roots.Add(m.ID, knownRoot{last.attr, time.Now()})
+	return last.attr, nil
+}
