@@ -99,16 +99,15 @@ func (d describer) checkAccess(ctx context.Context, c *call) error {
 		return invalid("fsaction", action)
 	}
 	e, err := d.stat(ctx, c)
+	if err == nil && strings.Contains(action, "w") {
+		if err = c.who.check(access.Write, c.path); err == nil && !e.Writable {
+			err = errs.E(errs.ReadOnly, "write", c.path, nil)
+		}
+	}
 	for i, letter := range "xwr" {
 		if err == nil && strings.ContainsRune(action, letter) && !c.who.account.Permits(e.Attr, 1<<i) {
 			err = errs.Errorf(errs.Permission, "the mode of %s does not give %s the permission %c", c.path, c.who.account.Name(), letter)
 		}
-	}
-	if err != nil || !strings.Contains(action, "w") {
-		return c.done(err)
-	}
-	if err = c.who.check(access.Write, c.path); err == nil && !e.Writable {
-		err = errs.E(errs.ReadOnly, "write", c.path, nil)
 	}
 	return c.done(err)
 }

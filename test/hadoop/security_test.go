@@ -49,6 +49,8 @@ func TestCallersWithoutSecurity(t *testing.T) {
 		wantText(t, s.send(t, "POST /d/f?op=TRUNCATE&newlength=0", "", header), "AccessControlException", "web page")
 	}
 	reader.play(t, "GET /d/f?op=OPEN => bytes")
+	as(4001).play(t, "PUT /d/f?op=SETPERMISSION&permission=600")
+	wantText(t, reader.send(t, "GET /d/f?op=CHECKACCESS&fsaction=r--", ""), "AccessControlException", "mode")
 }
 
 // secureSite is a cluster that requires security, in which ann may write /home/ann.
