@@ -46,7 +46,12 @@ func TestClosedCluster(t *testing.T) {
 			t.Errorf("want %q", want)
 		}
 	}
-	try(a, "a", "millrace status | grep -c ' required '", "6\n")
+	// A follower learns the other masters' modes from the answers to its announcements, once a second.
+	must.Eventually(t, "status shows that all six members require security", func() bool {
+		out, err := a.sh(t.Context(), `MILLRACE_SECURITY_DIR="$PWD/a" millrace --config /etc/millrace.toml status`)
+		said.Write(out)
+		return err == nil && strings.Count(string(out), " required ") == 6
+	})
 	try(b, "ann", "millrace access whoami", "read /images\n")
 	try(b, "ann", "echo [$(millrace ls -R /)]", "[/images/a /images/b]")
 	try(b, "ann", "millrace cat /images/b | cmp - /mnt/data/images/b && echo same", "same\n")
