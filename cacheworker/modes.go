@@ -60,10 +60,11 @@ func (g *modeGuard) covers(p string) bool {
 }
 
 // ask calls the leader. A master of an earlier release lacks the call, and so allows everything.
+// Only the beginning of the error counts: a file's name may have the same words.
 func (g *modeGuard) ask(ctx context.Context, call func(context.Context, *grpc.ClientConn) error) error {
 	ctx, cancel := context.WithTimeout(ctx, authorizeTimeout)
 	defer cancel()
-	if err := g.callLeader(ctx, call); errs.KindOf(err) != errs.Unsupported || !strings.Contains(err.Error(), "unknown method") {
+	if err := g.callLeader(ctx, call); errs.KindOf(err) != errs.Unsupported || !strings.HasPrefix(err.Error(), "unknown method ") {
 		return err
 	}
 	return nil
