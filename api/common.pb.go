@@ -1230,6 +1230,7 @@ type Attr struct {
 	Inode         *Inode                 `protobuf:"bytes,7,opt,name=inode,proto3" json:"inode,omitempty"`      // in a native under-store
 	Indexed       bool                   `protobuf:"varint,8,opt,name=indexed,proto3" json:"indexed,omitempty"` // it comes from a bucket's attribute index
 	Unset         uint32                 `protobuf:"varint,9,opt,name=unset,proto3" json:"unset,omitempty"`     // of such: as in Inode
+	Origin        []byte                 `protobuf:"bytes,10,opt,name=origin,proto3" json:"origin,omitempty"`   // of a symbolic link
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1325,6 +1326,13 @@ func (x *Attr) GetUnset() uint32 {
 		return x.Unset
 	}
 	return 0
+}
+
+func (x *Attr) GetOrigin() []byte {
+	if x != nil {
+		return x.Origin
+	}
+	return nil
 }
 
 // Inode is what only a native under-store knows of a name; see internal/attr.
@@ -1930,7 +1938,7 @@ const file_common_proto_rawDesc = "" +
 	"\x04kind\x18\x01 \x01(\rR\x04kind\x12%\n" +
 	"\x0eleader_address\x18\x02 \x01(\tR\rleaderAddress\x12\x12\n" +
 	"\x04hint\x18\x03 \x01(\tR\x04hint\x12\x18\n" +
-	"\aoutside\x18\x1e \x01(\bR\aoutside\"\xe2\x01\n" +
+	"\aoutside\x18\x1e \x01(\bR\aoutside\"\xfa\x01\n" +
 	"\x04Attr\x12\x12\n" +
 	"\x04mode\x18\x01 \x01(\rR\x04mode\x12\x10\n" +
 	"\x03uid\x18\x02 \x01(\rR\x03uid\x12\x10\n" +
@@ -1940,7 +1948,9 @@ const file_common_proto_rawDesc = "" +
 	"\x04link\x18\x06 \x01(\fR\x04link\x12(\n" +
 	"\x05inode\x18\a \x01(\v2\x12.millrace.v1.InodeR\x05inode\x12\x18\n" +
 	"\aindexed\x18\b \x01(\bR\aindexed\x12\x14\n" +
-	"\x05unset\x18\t \x01(\rR\x05unset\"\x9f\x03\n" +
+	"\x05unset\x18\t \x01(\rR\x05unset\x12\x16\n" +
+	"\x06origin\x18\n" +
+	" \x01(\fR\x06origin\"\x9f\x03\n" +
 	"\x05Inode\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12\x12\n" +
 	"\x04type\x18\x02 \x01(\rR\x04type\x12\x14\n" +

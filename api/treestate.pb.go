@@ -702,13 +702,15 @@ func (x *TreeName) GetPath() []byte {
 
 // TreeMake makes an inode.
 type TreeMake struct {
-	state  protoimpl.MessageState `protogen:"open.v1"`
-	At     *TreeName              `protobuf:"bytes,1,opt,name=at,proto3" json:"at,omitempty"`
-	Type   uint32                 `protobuf:"varint,2,opt,name=type,proto3" json:"type,omitempty"` // the S_IFMT bits of a mode
-	Attr   *AttrChange            `protobuf:"bytes,3,opt,name=attr,proto3" json:"attr,omitempty"`  // without an owner it gets that of its directory
-	Device uint32                 `protobuf:"varint,4,opt,name=device,proto3" json:"device,omitempty"`
-	Target []byte                 `protobuf:"bytes,5,opt,name=target,proto3" json:"target,omitempty"`  // of a symbolic link
-	Opaque bool                   `protobuf:"varint,6,opt,name=opaque,proto3" json:"opaque,omitempty"` // see TreeInode
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	At       *TreeName              `protobuf:"bytes,1,opt,name=at,proto3" json:"at,omitempty"`
+	Type     uint32                 `protobuf:"varint,2,opt,name=type,proto3" json:"type,omitempty"` // the S_IFMT bits of a mode
+	Attr     *AttrChange            `protobuf:"bytes,3,opt,name=attr,proto3" json:"attr,omitempty"`  // without an owner it gets that of its directory
+	Device   uint32                 `protobuf:"varint,4,opt,name=device,proto3" json:"device,omitempty"`
+	Target   []byte                 `protobuf:"bytes,5,opt,name=target,proto3" json:"target,omitempty"`                      // of a symbolic link
+	Opaque   bool                   `protobuf:"varint,6,opt,name=opaque,proto3" json:"opaque,omitempty"`                     // see TreeInode
+	ByTarget bool                   `protobuf:"varint,9,opt,name=by_target,json=byTarget,proto3" json:"by_target,omitempty"` // likewise
+	Origin   []byte                 `protobuf:"bytes,10,opt,name=origin,proto3" json:"origin,omitempty"`                     // of a link; see internal/attr. The leader replaces it by those two
 	// Under write-back:
 	Open          bool `protobuf:"varint,7,opt,name=open,proto3" json:"open,omitempty"`   // a writer has the new file open; see TreeCommit.open
 	Plain         bool `protobuf:"varint,8,opt,name=plain,proto3" json:"plain,omitempty"` // the caller would show an object with this mode and owner, so they need not be kept
@@ -786,6 +788,20 @@ func (x *TreeMake) GetOpaque() bool {
 		return x.Opaque
 	}
 	return false
+}
+
+func (x *TreeMake) GetByTarget() bool {
+	if x != nil {
+		return x.ByTarget
+	}
+	return false
+}
+
+func (x *TreeMake) GetOrigin() []byte {
+	if x != nil {
+		return x.Origin
+	}
+	return nil
 }
 
 func (x *TreeMake) GetOpen() bool {
@@ -2393,7 +2409,8 @@ type TreeInode struct {
 	Draft      uint64 `protobuf:"fixed64,16,opt,name=draft,proto3" json:"draft,omitempty"` // of the last commit
 	Device     uint32 `protobuf:"varint,17,opt,name=device,proto3" json:"device,omitempty"`
 	Target     []byte `protobuf:"bytes,18,opt,name=target,proto3" json:"target,omitempty"`
-	Opaque     bool   `protobuf:"varint,19,opt,name=opaque,proto3" json:"opaque,omitempty"` // masters do not follow this link: it may lead out of its maker's grants
+	Opaque     bool   `protobuf:"varint,19,opt,name=opaque,proto3" json:"opaque,omitempty"`                     // masters do not follow this link: it may lead out of its maker's grants
+	ByTarget   bool   `protobuf:"varint,33,opt,name=by_target,json=byTarget,proto3" json:"by_target,omitempty"` // they follow this opaque link if its target is granted too; needs the feature link-origins
 	XattrBytes uint32 `protobuf:"varint,20,opt,name=xattr_bytes,json=xattrBytes,proto3" json:"xattr_bytes,omitempty"`
 	Subdirs    uint32 `protobuf:"varint,21,opt,name=subdirs,proto3" json:"subdirs,omitempty"` // of a directory
 	// It has ever had an exclusive lock of flock(2), and of fcntl(2).
@@ -2573,6 +2590,13 @@ func (x *TreeInode) GetTarget() []byte {
 func (x *TreeInode) GetOpaque() bool {
 	if x != nil {
 		return x.Opaque
+	}
+	return false
+}
+
+func (x *TreeInode) GetByTarget() bool {
+	if x != nil {
+		return x.ByTarget
 	}
 	return false
 }
@@ -3165,12 +3189,13 @@ func (x *TreeBelow) GetNames() []*TreeAdopt {
 type TreeAdopt struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Object        *StoredObject          `protobuf:"bytes,1,opt,name=object,proto3" json:"object,omitempty"`
-	Type          uint32                 `protobuf:"varint,2,opt,name=type,proto3" json:"type,omitempty"`       // the S_IFMT bits of a mode
-	Attr          *AttrChange            `protobuf:"bytes,3,opt,name=attr,proto3" json:"attr,omitempty"`        // those that the under-store keeps
-	Target        []byte                 `protobuf:"bytes,4,opt,name=target,proto3" json:"target,omitempty"`    // of a symbolic link
-	Implied       bool                   `protobuf:"varint,5,opt,name=implied,proto3" json:"implied,omitempty"` // a directory that the under-store lacks, and gets with what is made in it
-	Indexed       bool                   `protobuf:"varint,6,opt,name=indexed,proto3" json:"indexed,omitempty"` // its attributes come from the attribute index, and must return there when it changes
-	Opaque        bool                   `protobuf:"varint,7,opt,name=opaque,proto3" json:"opaque,omitempty"`   // as in TreeInode
+	Type          uint32                 `protobuf:"varint,2,opt,name=type,proto3" json:"type,omitempty"`                         // the S_IFMT bits of a mode
+	Attr          *AttrChange            `protobuf:"bytes,3,opt,name=attr,proto3" json:"attr,omitempty"`                          // those that the under-store keeps
+	Target        []byte                 `protobuf:"bytes,4,opt,name=target,proto3" json:"target,omitempty"`                      // of a symbolic link
+	Implied       bool                   `protobuf:"varint,5,opt,name=implied,proto3" json:"implied,omitempty"`                   // a directory that the under-store lacks, and gets with what is made in it
+	Indexed       bool                   `protobuf:"varint,6,opt,name=indexed,proto3" json:"indexed,omitempty"`                   // its attributes come from the attribute index, and must return there when it changes
+	Opaque        bool                   `protobuf:"varint,7,opt,name=opaque,proto3" json:"opaque,omitempty"`                     // as in TreeInode
+	ByTarget      bool                   `protobuf:"varint,8,opt,name=by_target,json=byTarget,proto3" json:"by_target,omitempty"` // likewise
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3250,6 +3275,13 @@ func (x *TreeAdopt) GetIndexed() bool {
 func (x *TreeAdopt) GetOpaque() bool {
 	if x != nil {
 		return x.Opaque
+	}
+	return false
+}
+
+func (x *TreeAdopt) GetByTarget() bool {
+	if x != nil {
+		return x.ByTarget
 	}
 	return false
 }
@@ -5010,14 +5042,17 @@ const file_treestate_proto_rawDesc = "" +
 	"\x03dir\x18\x01 \x01(\x04R\x03dir\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\fR\x04name\x12\x17\n" +
 	"\x04path\x18\x03 \x01(\fH\x00R\x04path\x88\x01\x01B\a\n" +
-	"\x05_path\"\xe4\x01\n" +
+	"\x05_path\"\x99\x02\n" +
 	"\bTreeMake\x12%\n" +
 	"\x02at\x18\x01 \x01(\v2\x15.millrace.v1.TreeNameR\x02at\x12\x12\n" +
 	"\x04type\x18\x02 \x01(\rR\x04type\x12+\n" +
 	"\x04attr\x18\x03 \x01(\v2\x17.millrace.v1.AttrChangeR\x04attr\x12\x16\n" +
 	"\x06device\x18\x04 \x01(\rR\x06device\x12\x16\n" +
 	"\x06target\x18\x05 \x01(\fR\x06target\x12\x16\n" +
-	"\x06opaque\x18\x06 \x01(\bR\x06opaque\x12\x12\n" +
+	"\x06opaque\x18\x06 \x01(\bR\x06opaque\x12\x1b\n" +
+	"\tby_target\x18\t \x01(\bR\bbyTarget\x12\x16\n" +
+	"\x06origin\x18\n" +
+	" \x01(\fR\x06origin\x12\x12\n" +
 	"\x04open\x18\a \x01(\bR\x04open\x12\x14\n" +
 	"\x05plain\x18\b \x01(\bR\x05plain\"G\n" +
 	"\bTreeLink\x12\x14\n" +
@@ -5163,7 +5198,7 @@ const file_treestate_proto_rawDesc = "" +
 	"\boutdated\x18\t \x01(\bR\boutdated\x12\"\n" +
 	"\rneeds_copy_up\x18\n" +
 	" \x01(\bR\vneedsCopyUp\x12\x1a\n" +
-	"\battempts\x18\v \x03(\x04R\battempts\"\xa7\x06\n" +
+	"\battempts\x18\v \x03(\x04R\battempts\"\xc4\x06\n" +
 	"\tTreeInode\x12\x16\n" +
 	"\x06volume\x18\x01 \x01(\x04R\x06volume\x12\x12\n" +
 	"\x04mode\x18\x02 \x01(\rR\x04mode\x12\x10\n" +
@@ -5184,7 +5219,8 @@ const file_treestate_proto_rawDesc = "" +
 	"\x05draft\x18\x10 \x01(\x06R\x05draft\x12\x16\n" +
 	"\x06device\x18\x11 \x01(\rR\x06device\x12\x16\n" +
 	"\x06target\x18\x12 \x01(\fR\x06target\x12\x16\n" +
-	"\x06opaque\x18\x13 \x01(\bR\x06opaque\x12\x1f\n" +
+	"\x06opaque\x18\x13 \x01(\bR\x06opaque\x12\x1b\n" +
+	"\tby_target\x18! \x01(\bR\bbyTarget\x12\x1f\n" +
 	"\vxattr_bytes\x18\x14 \x01(\rR\n" +
 	"xattrBytes\x12\x18\n" +
 	"\asubdirs\x18\x15 \x01(\rR\asubdirs\x12\x18\n" +
@@ -5252,7 +5288,7 @@ const file_treestate_proto_rawDesc = "" +
 	"version_id\x18\x06 \x01(\tR\tversionId\"M\n" +
 	"\tTreeBelow\x12\x12\n" +
 	"\x04seen\x18\x01 \x01(\x04R\x04seen\x12,\n" +
-	"\x05names\x18\x02 \x03(\v2\x16.millrace.v1.TreeAdoptR\x05names\"\xe3\x01\n" +
+	"\x05names\x18\x02 \x03(\v2\x16.millrace.v1.TreeAdoptR\x05names\"\x80\x02\n" +
 	"\tTreeAdopt\x121\n" +
 	"\x06object\x18\x01 \x01(\v2\x19.millrace.v1.StoredObjectR\x06object\x12\x12\n" +
 	"\x04type\x18\x02 \x01(\rR\x04type\x12+\n" +
@@ -5260,7 +5296,8 @@ const file_treestate_proto_rawDesc = "" +
 	"\x06target\x18\x04 \x01(\fR\x06target\x12\x18\n" +
 	"\aimplied\x18\x05 \x01(\bR\aimplied\x12\x18\n" +
 	"\aindexed\x18\x06 \x01(\bR\aindexed\x12\x16\n" +
-	"\x06opaque\x18\a \x01(\bR\x06opaque\"\x95\x05\n" +
+	"\x06opaque\x18\a \x01(\bR\x06opaque\x12\x1b\n" +
+	"\tby_target\x18\b \x01(\bR\bbyTarget\"\x95\x05\n" +
 	"\aTreeKey\x12\x10\n" +
 	"\x03tag\x18\x01 \x01(\fR\x03tag\x12\x12\n" +
 	"\x04size\x18\x02 \x01(\x03R\x04size\x12.\n" +

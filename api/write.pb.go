@@ -628,6 +628,7 @@ type EditRequest struct {
 	Cached        bool                   `protobuf:"varint,13,opt,name=cached,proto3" json:"cached,omitempty"`        // a removal or rename may rely on the leader's cache; a removal takes any version
 	Subscriber    string                 `protobuf:"bytes,14,opt,name=subscriber,proto3" json:"subscriber,omitempty"` // as in StatRequest
 	Session       uint64                 `protobuf:"varint,15,opt,name=session,proto3" json:"session,omitempty"`      // of the caller, if it has one; see TreeMoveLocks
+	Origin        []byte                 `protobuf:"bytes,16,opt,name=origin,proto3" json:"origin,omitempty"`         // of a link; see internal/attr
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -765,6 +766,13 @@ func (x *EditRequest) GetSession() uint64 {
 		return x.Session
 	}
 	return 0
+}
+
+func (x *EditRequest) GetOrigin() []byte {
+	if x != nil {
+		return x.Origin
+	}
+	return nil
 }
 
 // EditFound is what the path had before the change.
@@ -1195,7 +1203,7 @@ const file_write_proto_rawDesc = "" +
 	"\x10UnreserveRequest\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\fR\x04path\x12\x16\n" +
 	"\x06holder\x18\x02 \x01(\tR\x06holder\"\x10\n" +
-	"\x0eUnreserveReply\"\xb2\x03\n" +
+	"\x0eUnreserveReply\"\xca\x03\n" +
 	"\vEditRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12#\n" +
 	"\x02op\x18\x02 \x01(\x0e2\x13.millrace.v1.EditOpR\x02op\x12\x12\n" +
@@ -1217,7 +1225,8 @@ const file_write_proto_rawDesc = "" +
 	"\n" +
 	"subscriber\x18\x0e \x01(\tR\n" +
 	"subscriber\x12\x18\n" +
-	"\asession\x18\x0f \x01(\x04R\asession\"v\n" +
+	"\asession\x18\x0f \x01(\x04R\asession\x12\x16\n" +
+	"\x06origin\x18\x10 \x01(\fR\x06origin\"v\n" +
 	"\tEditFound\x12\x10\n" +
 	"\x03dir\x18\x01 \x01(\bR\x03dir\x12\x10\n" +
 	"\x03tag\x18\x02 \x01(\fR\x03tag\x12\x12\n" +

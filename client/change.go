@@ -141,9 +141,10 @@ func (c *Client) Xattrs(ctx context.Context, path string) (map[string][]byte, er
 	return all, nil
 }
 
-// Symlink makes a symbolic link at path.
+// Symlink makes a symbolic link at path. To copy one, set a.Origin to its Attr.Origin.
 func (c *Client) Symlink(ctx context.Context, path, target string, a AttrChange) (*Entry, error) {
-	return c.edit(ctx, "make link", path, &api.EditRequest{Op: api.EditOp_EDIT_OP_SYMLINK, To: []byte(target), Attr: wire.FromChange(a)})
+	r := &api.EditRequest{Op: api.EditOp_EDIT_OP_SYMLINK, To: []byte(target), Attr: wire.FromChange(a), Origin: []byte(a.Origin)}
+	return c.edit(ctx, "make link", path, r)
 }
 
 // openWrite asks the leader whether a file may be written at path, and returns the

@@ -219,7 +219,10 @@ type NewInode struct {
 
 // Make makes an inode at a name that is free.
 func (t *Trees) Make(ctx context.Context, at Name, n NewInode) (*Entry, error) {
-	made := &api.TreeMake{At: at.message(), Type: n.Type, Attr: wire.FromChange(n.Attr), Device: n.Device, Target: []byte(n.Target), Open: n.Open, Plain: n.Plain}
+	made := &api.TreeMake{
+		At: at.message(), Type: n.Type, Attr: wire.FromChange(n.Attr), Device: n.Device,
+		Target: []byte(n.Target), Origin: []byte(n.Attr.Origin), Open: n.Open, Plain: n.Plain,
+	}
 	return seen(t.changeAt(ctx, at, &api.TreeOp{Change: &api.TreeOp_Make{Make: made}}))
 }
 

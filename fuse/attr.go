@@ -54,7 +54,7 @@ func (v version) with(c client.AttrChange, at time.Time) version {
 	if a := v.attr; a != nil {
 		v.attr = &client.Attr{
 			Mode: *cmp.Or(c.Mode, &a.Mode), UID: *cmp.Or(c.UID, &a.UID), GID: *cmp.Or(c.GID, &a.GID),
-			ATime: *cmp.Or(c.ATime, &a.ATime), CTime: at, Link: a.Link, Inode: a.Inode, Indexed: a.Indexed, Unset: a.Unset,
+			ATime: *cmp.Or(c.ATime, &a.ATime), CTime: at, Link: a.Link, Origin: a.Origin, Inode: a.Inode, Indexed: a.Indexed, Unset: a.Unset,
 		}
 	}
 	return v
@@ -138,7 +138,7 @@ func (f *fsys) Readlink(cancel <-chan struct{}, in *gofuse.InHeader) ([]byte, go
 	}
 	if n.removed.Load() || !f.entries.Outdated(n.path(), false, f.table.checkedAt(n)) {
 		v, _ := f.table.state(n)
-		return []byte(v.attr.Link), gofuse.OK
+		return f.links.read(in.Pid, v.attr), gofuse.OK
 	}
 	// The kernel may still have the name, and asks for nothing else when it follows a link.
 	ctx := f.req.context(cancel, in.Pid)
@@ -149,7 +149,7 @@ func (f *fsys) Readlink(cancel <-chan struct{}, in *gofuse.InHeader) ([]byte, go
 	case e == nil || !e.IsLink():
 		return nil, again
 	default:
-		return []byte(e.Attr.Link), gofuse.OK
+		return f.links.read(in.Pid, e.Attr), gofuse.OK
 	}
 }
 

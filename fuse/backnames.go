@@ -36,6 +36,7 @@ func (b *backFS) add(op string, dir *node, name string, do func(client.Name) (*c
 func (b *backFS) make(op string, dir *node, name string, by *gofuse.Caller, mode uint32, n client.NewInode) (*client.Entry, gofuse.Status) {
 	trees := b.t.changing(by.Pid)
 	n.Type, n.Attr, n.Plain = mode&syscall.S_IFMT, firstAttrOf(by, mode), b.w.look.isPlain(mode, by.Owner)
+	n.Attr.Origin = b.w.links.origin(by.Pid, n.Target)
 	return b.add(op, dir, name, func(at client.Name) (e *client.Entry, err error) {
 		if n.Type != typeDir {
 			return trees.Make(b.w.req.life, at, n)

@@ -52,6 +52,7 @@ type fsys struct {
 	drafts   draftSet
 	numbers  inodeNumbers
 	touched  touchedDirs
+	links    readLinks
 	// listedNodes is how many nodes there may be for listings to make more.
 	listedNodes int
 	listXattrs  bool
@@ -90,6 +91,7 @@ func newFsys(cfg *Config, l look, root *client.Entry, c Client, req *requests, m
 		pass:        newPassthrough(t, mode, log),
 		entries:     namecache.New(int64(cfg.EntryCache), c, req.background),
 		touched:     newTouchedDirs(),
+		links:       newReadLinks(),
 		listedNodes: cfg.ListedNodes,
 		listXattrs:  cfg.ListXattrs,
 		locks:       locktable.New(req.life, lockerOf(cfg, c), log),

@@ -106,7 +106,9 @@ func (w *writable) Symlink(_ <-chan struct{}, in *gofuse.InHeader, to, name stri
 	}
 	lock := w.lockPath(pathlock.Change, at)
 	defer lock.Unlock()
-	e, err := w.changer.Symlink(w.req.life, lock.Path, to, w.firstAttr(at.node, in.Owner, typeLink))
+	first := w.firstAttr(at.node, in.Owner, typeLink)
+	first.Origin = w.links.origin(in.Pid, to)
+	e, err := w.changer.Symlink(w.req.life, lock.Path, to, first)
 	if err != nil {
 		return w.refused("symlink", lock.Path, err)
 	}

@@ -215,7 +215,7 @@ func (t *treeFS) Readlink(cancel <-chan struct{}, in *gofuse.InHeader) ([]byte, 
 		return t.fileSystem.Readlink(cancel, in)
 	}
 	if e := n.known(); e != nil && e.IsLink() {
-		return []byte(e.Attr.Link), gofuse.OK
+		return t.fs.links.read(in.Pid, e.Attr), gofuse.OK
 	}
 	return nil, gofuse.EINVAL
 }

@@ -52,6 +52,7 @@ func (t *treeFS) make(dir *treeNode, name string, by *gofuse.Caller, mode uint32
 		return nil, err
 	}
 	n.Type, n.Attr = mode&syscall.S_IFMT, firstAttrOf(by, mode)
+	n.Attr.Origin = t.fs.links.origin(by.Pid, n.Target)
 	e, err := t.changing(by.Pid).Make(t.fs.req.life, dir.child(name), n)
 	t.did(e, dir)
 	return e, err

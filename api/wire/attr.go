@@ -15,7 +15,7 @@ func FromAttr(a *attr.Attr) *api.Attr {
 		return nil
 	}
 	m := &api.Attr{Mode: a.Mode, Uid: a.UID, Gid: a.GID, AtimeNs: FromTime(a.ATime), CtimeNs: FromTime(a.CTime), Link: []byte(a.Link)}
-	m.Indexed, m.Unset = a.Indexed, uint32(a.Unset)
+	m.Indexed, m.Unset, m.Origin = a.Indexed, uint32(a.Unset), []byte(a.Origin)
 	if i := a.Inode; i != nil {
 		m.Inode = &api.Inode{
 			Number: i.Number, Type: i.Type, Links: i.Links, Device: i.Device, Bytes: i.Bytes,
@@ -34,7 +34,7 @@ func ToAttr(m *api.Attr) *attr.Attr {
 	a := &attr.Attr{
 		Mode: m.GetMode(), UID: m.GetUid(), GID: m.GetGid(),
 		ATime: ToTime(m.GetAtimeNs()), CTime: ToTime(m.GetCtimeNs()), Link: string(m.GetLink()),
-		Indexed: m.GetIndexed(), Unset: attr.Unset(m.GetUnset()),
+		Indexed: m.GetIndexed(), Unset: attr.Unset(m.GetUnset()), Origin: attr.Origin(m.GetOrigin()),
 	}
 	if i := m.GetInode(); i != nil {
 		a.Inode = &attr.Inode{

@@ -127,6 +127,9 @@ func (c *change) symlink(ctx context.Context, there ufs.Info) (plan, error) {
 	case c.attrs == nil:
 		return plan{}, errs.Errorf(errs.Unsupported, "this under-store has no symbolic links")
 	}
+	if _, err := c.e.ns.TrustOf(c.at, c.To, c.Attr.Origin); err != nil {
+		return plan{}, err
+	}
 	return plan{act: func() (ufs.Info, error) {
 		info, err := c.attrs.Symlink(ctx, c.at.Path, c.To, c.Attr)
 		c.touched(info)

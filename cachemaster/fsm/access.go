@@ -5,12 +5,14 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"path"
 	"slices"
 
 	"go.etcd.io/bbolt"
 
 	"millrace/internal/access"
 	"millrace/internal/errs"
+	"millrace/internal/nspath"
 )
 
 const (
@@ -89,6 +91,32 @@ func (a *Access) RightsOf(name string) access.Rights {
 		grants = slices.Concat(a.Grantees[name].Grants, grants)
 	}
 	return Grantee{Name: name, Grants: grants}.Rights()
+}
+
+// WritersMayWrite reports whether all who may write one path may write another.
+func (a *Access) WritersMayWrite(one, other string) bool {
+	return !a.lacks(access.Write, other, func(g Grant) bool { return g.Level >= access.Write && nspath.Within(one, string(g.Path)) })
+}
+
+// LeavesGrant implements tree.Grants. Grants below from count too.
+func (s *State) LeavesGrant(l access.Level, mount uint64, from, to string) bool {
+	m, _ := s.MountByID(mount)
+	from = path.Join("/", string(m.Path), from)
+	return s.Access.lacks(l, path.Join("/", string(m.Path), to), func(g Grant) bool {
+		return nspath.Within(from, string(g.Path)) || nspath.Within(string(g.Path), from)
+	})
+}
+
+// lacks reports whether the holder of a grant that counts lacks its level, up to l, at a path.
+func (a *Access) lacks(l access.Level, p string, counts func(Grant) bool) bool {
+	for name, grantee := range a.Grantees {
+		for _, g := range grantee.Grants {
+			if counts(g) && !a.RightsOf(name).May(min(l, g.Level), p) {
+				return true
+			}
+		}
+	}
+	return false
 }
 
 // accessTable has the grants and the tokens.

@@ -93,6 +93,7 @@ func (s *Store) Trees(read func(*tree.Tx) error) error {
 	defer s.treesMu.RUnlock()
 	return s.db.View(func(tx *bbolt.Tx) error {
 		t := s.overlay.Begin(tx)
+		t.Grants = s.State()
 		err := read(t)
 		return cmp.Or(t.Err(), err, s.Err())
 	})
@@ -111,6 +112,7 @@ func (s *Store) TreesAtOnce(read func(*tree.Tx) error) error {
 		return err
 	}
 	t := rows.Begin(tx)
+	t.Grants = s.State()
 	err = read(t)
 	return cmp.Or(tx.Rollback(), t.Err(), err, s.Err())
 }

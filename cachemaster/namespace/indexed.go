@@ -3,7 +3,6 @@ package namespace
 import (
 	"context"
 	"iter"
-	"slices"
 	"strings"
 	"time"
 
@@ -11,6 +10,7 @@ import (
 	"millrace/cachemaster/internal/attrindex"
 	"millrace/cachemaster/internal/manifest"
 	"millrace/cachemaster/tree"
+	"millrace/internal/access"
 	"millrace/internal/attr"
 	"millrace/internal/errs"
 	"millrace/internal/nspath"
@@ -89,7 +89,7 @@ func (l *linkWalk) resolve(ctx context.Context, dir string) (resolved string, _ 
 // describe adds its line to what is at p.
 func (l *linkWalk) describe(ctx context.Context, p string, info *ufs.Info) error {
 	if info.Attr != nil { // the tree has it, but its link may lead to one of the index
-		if line := l.x.Get(info.Path); isTreeLink(info) && !info.Attr.Inode.Opaque && (info.Path == p || line != nil && line.Link != "") {
+		if line := l.x.Get(info.Path); isTreeLink(info) && (info.Path == p || line != nil && line.Link != "") {
 			return l.follow(ctx, p, info)
 		}
 		return nil
@@ -109,7 +109,7 @@ func (l *linkWalk) describe(ctx context.Context, p string, info *ufs.Info) error
 	if a.Link == "" {
 		return nil
 	}
-	info.Size = 0
+	info.Size, a.Trust = 0, line.IndexTrust()
 	return l.follow(ctx, info.Path, info)
 }
 
@@ -157,7 +157,7 @@ func (l *linkWalk) matching(ctx context.Context, line *manifest.Line, info *ufs.
 // follow has the link at p describe what it leads to, as ufs.Info wants it.
 func (l *linkWalk) follow(ctx context.Context, p string, link *ufs.Info) error {
 	to, inside := LinkTarget(p, link.Attr.Link)
-	if l.followed++; !inside || l.followed > tree.MaxFollowed || link.Attr.Indexed && l.n.leavesGrant(l.mount, p, to) {
+	if l.followed++; !inside || l.followed > tree.MaxFollowed || !l.n.Follows(link.Attr.Trust, access.Read, Place{l.mount, p}, to) {
 		return nil
 	}
 	answer, err := l.stat(ctx, to)
@@ -168,28 +168,6 @@ func (l *linkWalk) follow(ctx context.Context, p string, link *ufs.Info) error {
 		err = &UFSError{Err: answer.err}
 	}
 	return err
-}
-
-// IsOpaque reports whether the masters must not follow the index's link at p once a tree has it. There it
-// can be moved and is not checked again, so with grants that holds for each one that leads upward.
-func (n *Namespace) IsOpaque(m fsm.Mount, p, target string) bool {
-	to, _ := LinkTarget(p, target)
-	return n.leavesGrant(m, p, to) || len(n.state().Access.Grantees) > 0 && slices.Contains(strings.Split(target, "/"), "..")
-}
-
-// leavesGrant reports whether somebody has a right at one path of a mount, or below it, and lacks it at
-// another. Nobody has authorized a link that comes from a bucket.
-func (n *Namespace) leavesGrant(m fsm.Mount, from, to string) bool {
-	from, to = Absolute(string(m.Path), from), Absolute(string(m.Path), to)
-	all := n.state().Access
-	for name, grantee := range all.Grantees {
-		for _, g := range grantee.Grants {
-			if (nspath.Within(from, string(g.Path)) || nspath.Within(string(g.Path), from)) && !all.RightsOf(name).May(g.Level, to) {
-				return true
-			}
-		}
-	}
-	return false
 }
 
 func (p indexedProvider) list(ctx context.Context, index uint64, at Place, q listQuery) iter.Seq2[File, error] {

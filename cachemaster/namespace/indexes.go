@@ -122,7 +122,7 @@ func (n *Namespace) Moved(ctx context.Context, from *File, to ufs.Info) {
 		return // a line without its object does no harm until the next save
 	}
 	l := manifest.NewLine(to.Key(), old.Kind(), string(old.Link), old.Attr())
-	l.Tag, l.ChangedNs = to.Tag, time.Now().UnixNano()
+	l.Tag, l.ChangedNs, l.Origin = to.Tag, time.Now().UnixNano(), old.Origin
 	x.Set(l)
 	if err := x.Save(ctx); err != nil { // the rename is made, and the next save tries again
 		n.stores.log.WarnContext(ctx, "other clusters do not see the link or mode of a renamed file; run `millrace ufs import`", "path", from.Path, "error", err)

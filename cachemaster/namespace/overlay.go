@@ -3,12 +3,11 @@ package namespace
 import (
 	"context"
 	"errors"
-	"path"
-	"strings"
 	"time"
 
 	"millrace/cachemaster/fsm"
 	"millrace/cachemaster/tree"
+	"millrace/internal/access"
 	"millrace/internal/errs"
 	"millrace/ufs"
 )
@@ -142,21 +141,12 @@ func (n *Namespace) fromTree(m fsm.Mount, h *Held) statAnswer {
 
 func isTreeLink(i *ufs.Info) bool { return i.Attr != nil && i.Attr.Inode != nil && i.Attr.Link != "" }
 
-// LinkTarget returns the path that a link at p leads to; false if that is not below the root.
-func LinkTarget(p, target string) (string, bool) {
-	to := path.Join(path.Dir(p), target)
-	if to == "." {
-		to = ""
-	}
-	return to, !path.IsAbs(target) && to != ".." && !strings.HasPrefix(to, "../")
-}
-
 // follow describes a link of the tree as ufs.Info wants it. Path is that of its target.
 func (o overlayProvider) follow(ctx context.Context, index uint64, m fsm.Mount, link ufs.Info) (ufs.Info, error) {
 	at := link
 	for range tree.MaxFollowed {
 		to, inside := LinkTarget(at.Path, at.Attr.Link)
-		if !inside || at.Attr.Inode.Opaque {
+		if !inside || !o.below.n.Follows(at.Attr.Trust, access.Read, Place{m, at.Path}, to) {
 			break
 		}
 		answer, err := o.lstat(ctx, index, Place{m, to}, false)

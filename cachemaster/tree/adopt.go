@@ -98,7 +98,7 @@ func (c *change) adopt(a *api.TreeAdopt) error {
 	if err := c.saveWith(n, a.GetAttr()); err != nil {
 		return err
 	}
-	n.Plain, n.Opaque = !a.GetIndexed(), a.GetOpaque()
+	n.Plain, n.Opaque, n.ByTarget = !a.GetIndexed(), a.GetOpaque(), a.GetByTarget()
 	n.CtimeNs, n.Untimed = n.GetMtimeNs(), c.op.GetWriter() != 0
 	c.saveInode(n)
 	k.Tag, k.Size, k.Stored, k.Evicted = object.GetTag(), object.GetSize(), c.StateOf(n), false

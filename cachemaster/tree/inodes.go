@@ -50,7 +50,7 @@ func (n Inode) HardLinks() uint32 {
 // Attr returns the attributes of n.
 func (n Inode) Attr() *attr.Attr {
 	return &attr.Attr{
-		Mode: n.GetMode() &^ syscall.S_IFMT, UID: n.GetUid(), GID: n.GetGid(), Link: string(n.GetTarget()),
+		Mode: n.GetMode() &^ syscall.S_IFMT, UID: n.GetUid(), GID: n.GetGid(), Link: string(n.GetTarget()), Trust: n.Trust(),
 		ATime: time.Unix(0, n.GetAtimeNs()), CTime: time.Unix(0, n.GetCtimeNs()),
 		Inode: &attr.Inode{
 			Number: n.ID, Type: n.Type(), Links: n.HardLinks(), Device: n.GetDevice(), Bytes: n.GetBytes(),

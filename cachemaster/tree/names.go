@@ -151,7 +151,7 @@ func (c *change) make(op *api.TreeMake) (Inode, error) {
 		return Inode{}, errs.Errorf(errs.Invalid, "the target of a link needs 1 to %d bytes, none of them NUL", maxTarget)
 	}
 	n := c.newInode(at, op.GetType())
-	n.Device, n.Target, n.Opaque = op.GetDevice(), op.GetTarget(), op.GetOpaque()
+	n.Device, n.Target, n.Opaque, n.ByTarget = op.GetDevice(), op.GetTarget(), op.GetOpaque(), op.GetByTarget()
 	if err := c.saveWith(n, op.GetAttr()); err != nil {
 		return n, err
 	}

@@ -76,6 +76,9 @@ func (o *Overlay) Store(tx *bbolt.Tx) (err error) {
 // Tx is the tables as the file and an overlay have them together. It lasts as long as the file's
 // transaction, and is not safe for concurrent use.
 type Tx struct {
+	// Grants may be nil. No unverified link is followed then.
+	Grants Grants
+
 	overlay *Overlay
 	bucket  *bbolt.Bucket // nil before the first write
 	undo    []undoRow

@@ -4,13 +4,7 @@ import (
 	"iter"
 	"slices"
 	"strings"
-	"syscall"
-
-	"millrace/internal/errs"
 )
-
-// MaxFollowed is how many symbolic links one path may lead through, as in Linux.
-const MaxFollowed = 40
 
 // entryKey returns the key of a name for the inode n.
 func entryKey(dir uint64, name string, n Inode) string {
@@ -83,54 +77,4 @@ func (t *Tx) At(volume uint64, path string) Inode {
 	}
 	root, _ := t.Inode(dir)
 	return root
-}
-
-// Resolve returns what is at a path below the root of a volume. It follows symbolic links, but
-// one at the end of the path only if told to.
-func (t *Tx) Resolve(volume uint64, path string, follow bool) (Inode, error) {
-	v := t.Volume(volume)
-	if v == nil {
-		return Inode{}, errUnbound
-	}
-	return t.Walk(t.needInode(v.GetRoot()), path, follow)
-}
-
-// Walk is Resolve from a directory. A link that is opaque or leads out of the volume leads to
-// nothing.
-func (t *Tx) Walk(at Inode, path string, follow bool) (Inode, error) {
-	for followed := 0; path != ""; {
-		name, rest, more := strings.Cut(path, "/")
-		if path = rest; more && rest == "" {
-			path = "." // a slash at the end asks for a directory
-		}
-		if !at.IsDir() {
-			return Inode{}, errs.NotDir
-		}
-		next := t.step(at, name)
-		switch target := string(next.GetTarget()); {
-		case !next.Exists():
-			return Inode{}, errs.NotFound
-		case next.Type() != syscall.S_IFLNK || !more && !follow:
-			at = next
-		case next.GetOpaque() || strings.HasPrefix(target, "/") || followed == MaxFollowed:
-			return Inode{}, errs.Errorf(errs.NotFound, "the symbolic link %q is one that only mounts follow", name)
-		case more:
-			followed, path = followed+1, target+"/"+path
-		default:
-			followed, path = followed+1, target
-		}
-	}
-	return at, nil
-}
-
-func (t *Tx) step(dir Inode, name string) Inode {
-	switch name {
-	case "", ".":
-		return dir
-	case "..":
-		parent, _ := t.Inode(dir.GetParent()) // a root has none
-		return parent
-	default:
-		return t.Lookup(dir.ID, name)
-	}
 }

@@ -13,6 +13,7 @@ import (
 	"millrace/cachemaster/internal/await"
 	"millrace/cachemaster/internal/manifest"
 	"millrace/cachemaster/tree"
+	"millrace/internal/attr"
 )
 
 // The attribute index of a bucket follows the uploads. Its changes are saved in batches, and those that a
@@ -66,6 +67,9 @@ func lineOf(t *tree.Tx, m fsm.Mount, k *tree.Key, n tree.Inode) *manifest.Line {
 	l := manifest.NewLine(k.Name, n.Type(), string(n.GetTarget()), wire.ToChange(attrOf(m, n, xattrs)))
 	if l.MTime, l.ChangedNs = new(n.GetMtimeNs()), k.GetChangedNs(); !k.IsDir() {
 		l.Tag = string(k.GetTag())
+	}
+	if n.Trust() == attr.Inert {
+		l.Origin = fsm.Path(attr.InertOrigin)
 	}
 	return l
 }

@@ -144,7 +144,7 @@ func (m *mover) copyLink(ctx context.Context, e *client.Entry, to string) error 
 			return errs.Wrap(err, "move", e.Path)
 		}
 	}
-	_, err := m.client.Symlink(ctx, to, e.Attr.Link, client.AttrChange{})
+	_, err := m.client.Symlink(ctx, to, e.Attr.Link, client.AttrChange{Origin: e.Attr.Origin})
 	return err
 }
 

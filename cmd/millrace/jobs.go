@@ -159,7 +159,7 @@ func printJob(out *printer, j *client.Job) error {
 		t.row("finished", timeText(*j.Finished)+" after "+j.Finished.Sub(j.Started).Round(time.Millisecond).String())
 	}
 	if j.LeftOut > 0 && j.Copy != nil {
-		t.row("left out", plural(j.LeftOut, "snapshot", "snapshots"))
+		t.row("left out", plural(j.LeftOut, "snapshot or link", "snapshots or links"))
 	} else if j.LeftOut > 0 {
 		t.row("left out", plural(j.LeftOut, "name", "names")+" (not valid as a file path)")
 	}

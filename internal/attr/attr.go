@@ -12,10 +12,13 @@ import (
 type Attr struct {
 	Mode     uint32 // the lower twelve bits, as chmod(2) takes them
 	UID, GID uint32
+	Trust    Trust     // of a symbolic link; only masters know it
 	ATime    time.Time // zero if unknown
 	CTime    time.Time // zero if unknown
 	// Link is the target of a symbolic link, and else empty.
 	Link string
+	// Origin tells clients what a copy of the link has to inherit, if anything.
+	Origin Origin
 	// Inode is nil outside of native under-stores.
 	Inode *Inode
 
@@ -78,7 +81,7 @@ type Inode struct {
 	// Dropped says that it has left a write-back tree without having been removed. It has no links
 	// then, but a commit keeps it as a conflict.
 	Dropped bool
-	// Opaque says that masters do not follow this link. Only they know it.
+	// Opaque says that this link is not Trusted. Only masters know it; see Attr.Trust.
 	Opaque bool
 	// ReadOnly says that it belongs to a snapshot.
 	ReadOnly bool
@@ -110,6 +113,8 @@ type Change struct {
 	ATime, MTime   *time.Time
 	// Xattrs are extended attributes by name. A nil value removes one.
 	Xattrs map[string][]byte
+	// Origin counts only for a new symbolic link that is the copy of another. It can only lower its trust.
+	Origin Origin
 }
 
 // IsZero reports whether c changes nothing.
@@ -121,7 +126,7 @@ func (c Change) IsZero() bool {
 func (c Change) Then(next Change) Change {
 	both := Change{
 		Mode: cmp.Or(next.Mode, c.Mode), UID: cmp.Or(next.UID, c.UID), GID: cmp.Or(next.GID, c.GID),
-		ATime: cmp.Or(next.ATime, c.ATime), MTime: cmp.Or(next.MTime, c.MTime), Xattrs: c.Xattrs,
+		ATime: cmp.Or(next.ATime, c.ATime), MTime: cmp.Or(next.MTime, c.MTime), Xattrs: c.Xattrs, Origin: cmp.Or(next.Origin, c.Origin),
 	}
 	if len(next.Xattrs) > 0 {
 		both.Xattrs = make(map[string][]byte)

@@ -75,6 +75,8 @@ const (
 	CopyOptions = "copy-options"
 	// JobAccounts records the local user to whom file modes apply in a copy or a snapshot.
 	JobAccounts = "job-accounts"
+	// LinkOrigins has trees keep symbolic links that are authorized by their targets.
+	LinkOrigins = "link-origins"
 )
 
 // Feature is something that all members of some kinds must know before it is
@@ -122,6 +124,7 @@ func All() []Feature {
 		{Name: IndexOption, Does: "turns the attribute index of a bucket on or off", Workers: true, Options: []string{"index"}},
 		{Name: CopyOptions, Does: "has copies with --max-delete, --backup-dir or --ignore-etags", Workers: true},
 		{Name: JobAccounts, Does: "applies file modes to the copies and snapshots of local users"},
+		{Name: LinkOrigins, Does: "authorizes symbolic links of unknown origin by their targets"},
 	}
 }
 

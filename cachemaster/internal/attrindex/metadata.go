@@ -42,7 +42,9 @@ func (x *Index) Import(ctx context.Context, info ufs.Info) (*manifest.Line, erro
 	}
 	l := manifest.NewLine(info.Path, kind, string(target), c)
 	if old := x.Get(info.Path); old != nil { // so that the line which its writer saves replaces it
-		l.ChangedNs = old.ChangedNs
+		if l.ChangedNs = old.ChangedNs; l.Link == old.Link {
+			l.Origin = old.Origin
+		}
 	}
 	l.Tag = info.Tag
 	x.Set(l)

@@ -12,7 +12,6 @@ import (
 	"millrace/cachemaster/fsm"
 	"millrace/cachemaster/internal/modes"
 	"millrace/cachemaster/namespace"
-	"millrace/internal/access"
 	"millrace/internal/attr"
 	"millrace/internal/errs"
 	"millrace/internal/nspath"
@@ -72,20 +71,25 @@ func holds(m fsm.Mount, kind uint32) bool {
 	return m.Native != nil || kind == syscall.S_IFLNK && (m.Back != nil || ufskind.Of(m.URI).Links)
 }
 
+// stores reports whether the target gets a name itself, and not in its manifest alone.
+func (c *Copy) stores(n *node) bool {
+	return n.isRegular() || n.isDir() || holds(c.to, n.kind) && c.whyWithheld(&n.record) == nil
+}
+
 // makeSpecial makes a symbolic link, a pipe, a socket or a device file, as its owner could in a mount.
 func (c *Copy) makeSpecial(ctx context.Context, r *record) error {
-	var leadsOut error
-	if r.link != "" {
-		leadsOut = c.job.Rights.Authorize(access.Change{Op: access.Symlink, Path: c.target.path(r.key), To: r.link, Root: string(c.to.Path)})
+	origin, leadsOut := r.origin, c.mayLink(r)
+	if leadsOut != nil {
+		origin = attr.InertOrigin
 	}
 	switch {
 	case c.to.Native != nil:
-		made := &api.TreeMake{Type: r.kind, Attr: wire.FromChange(c.attrFor(r)), Device: r.device, Target: []byte(r.link), Opaque: leadsOut != nil}
+		made := &api.TreeMake{Type: r.kind, Attr: wire.FromChange(c.attrFor(r)), Device: r.device, Target: []byte(r.link), Origin: []byte(origin)}
 		return c.Trees.Make(c.asUser(ctx), c.place(r.key), made)
 	case leadsOut != nil:
 		return leadsOut
 	}
-	return c.edit(ctx, r.key, edit.Request{Op: edit.Symlink, To: r.link})
+	return c.edit(ctx, r.key, edit.Request{Op: edit.Symlink, To: r.link, Attr: attr.Change{Origin: origin}})
 }
 
 // remove removes what was listed, unless that is gone. A directory must be empty.

@@ -14,7 +14,8 @@
 // Each pass only does what is missing, so a new leader begins again with the first.
 //
 // Invariants:
-//   - A name of the source is copied, is filtered out, fails, or is reported as a snapshot.
+//   - A name of the source is copied, is filtered out, fails, or is reported as left out.
+//   - No link is trusted more than its original (links.go).
 //   - A name is pruned only if the source lacked it in the first pass (spool.go) and in the second,
 //     nothing has failed, and it is not the source's own (overlap.go).
 //   - Nothing is written through a symbolic link that a listing has shown.

@@ -151,6 +151,7 @@ func (f *finisher) complete(ctx context.Context, p pair, stored bool) (*record, 
 	if src.isRegular() {
 		f.matchVersion(src, dst)
 	}
+	src.withheld = !stored && f.whyWithheld(&src.record) != nil
 	unknown := src.private
 	switch src.private = false; { // what exists keeps its mode
 	case !stored || !keepsAttr(f.to) || dst.stored.kind != src.kind:

@@ -122,7 +122,11 @@ func (ls *layers) push(ctx context.Context, m *manifestFile, top string) {
 		root, _ = nspath.Rel(ls.root, m.dir)
 	}
 	l.pull, l.stop = iter.Pull(func(yield func(*record) bool) {
-		if err := ls.scan(ctx, m, func(r *record) bool { return !l.adopt(r, root) || yield(r) }); err != nil {
+		err := ls.scan(ctx, m, func(r *record) bool {
+			r.origin = ls.credibleOrigin(m, r)
+			return !l.adopt(r, root) || yield(r)
+		})
+		if err != nil {
 			ls.broken(l, err)
 		}
 	})
@@ -186,6 +190,8 @@ func (ls *layers) take(key string) (r *record) {
 		switch l.next, _ = l.pull(); {
 		case r == nil, r.attr.Mode == nil && r.link == "" && r.kind == inner.kind:
 			r = inner
+		case inner.withheld && inner.link == r.link:
+			r.withheld, r.origin = true, inner.origin
 		case inner.attr.Mode != nil && !l.stored.modified.Before(r.from.stored.modified):
 			r.attr.Mode = masked(r.attr.Mode, *inner.attr.Mode|0o7000) // it may have been made private since
 		}

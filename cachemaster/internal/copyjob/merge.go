@@ -21,6 +21,7 @@ func merge(n *node, m *record) *node {
 		n.attr = changedAttr(m, s)
 	case s.inode.Number != 0 || s.indexed != nil || s.link != "" && s.link != m.link:
 		n.attr, n.group = m.attr.Then(s.attr), cmp.Or(n.group, m.group)
+		n.origin = mergedOrigin(s, m)
 		if lacksOnlySetID(s, m) {
 			n.attr.Mode = m.attr.Mode
 		}

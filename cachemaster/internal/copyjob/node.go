@@ -28,6 +28,9 @@ type record struct {
 	device uint32
 	group  string // is the same for the names of one file; empty if it has one
 
+	origin   attr.Origin // of a link
+	withheld bool        // a link that only the manifest has, although its under-store has links
+
 	from *manifestFile // that has this record; nil if none
 	// private says that it is in a copy whose manifest lacks its mode. It is made for its owner alone.
 	private bool
@@ -84,7 +87,7 @@ func nodeOf(ns *namespace.Namespace, f *namespace.File, below string) *node {
 		s.attr.MTime = new(info.MTime)
 	}
 	if s.hasAttr {
-		s.addAttr(info.Attr)
+		s.addAttr(info.Attr, string(f.Mount.Path))
 	}
 	if info.Attr.IsIndexed() {
 		s.indexed = cmp.Or(ns.Index(f.Mount).Get(info.Key()), &manifest.Line{})
@@ -103,10 +106,11 @@ func nodeOf(ns *namespace.Namespace, f *namespace.File, below string) *node {
 	return n
 }
 
-func (s *stored) addAttr(a *attr.Attr) {
+func (s *stored) addAttr(a *attr.Attr, root string) {
 	known := a.Known()
 	if a.Link != "" { // all else describes what it leads to
 		s.kind, s.link, s.attr = syscall.S_IFLNK, a.Link, attr.Change{UID: known.UID, GID: known.GID}
+		s.origin = a.Trust.Origin(root)
 		return
 	}
 	if a.Inode != nil {

@@ -115,7 +115,7 @@ func (p *planner) visitSource(ctx context.Context, both pair) error {
 	}
 	p.hasFile = p.hasFile || p.isFile(src)
 	err := p.plan(ctx, both)
-	if p.spools() && !src.isRegular() && !src.isDir() && !holds(p.to, src.kind) {
+	if p.spools() && !p.stores(src) {
 		err = cmp.Or(err, p.unstored.add(src.key))
 	}
 	if err == nil && src.key == "" {
@@ -150,7 +150,7 @@ func (p *planner) notDue(ctx context.Context, both pair) error {
 	if !p.job.Delete || src.isDir() {
 		return nil
 	}
-	if blocked, err := p.isBlocked(ctx, both); blocked || err != nil || !src.isRegular() && !holds(p.to, src.kind) {
+	if blocked, err := p.isBlocked(ctx, both); blocked || err != nil || !p.stores(src) {
 		return err
 	}
 	if p.incomplete == nil {
@@ -313,22 +313,24 @@ func (p *planner) copy(ctx context.Context, both pair, later, shared bool) error
 	case src.isRegular() && src.ticket == nil:
 		return errMissing
 	case dst == nil:
-		if err := p.checkName(src.key); err != nil && (src.isRegular() || holds(p.to, src.kind)) {
+		if err := p.checkName(src.key); err != nil && p.stores(src) {
 			return err
 		}
 		if blocked, err := p.isBlocked(ctx, both); blocked || err != nil {
 			return err
 		}
-	case shared || dst.kind != src.kind || dst.link != src.link || dst.device != src.device:
+	case shared || p.differs(src, dst):
 		if err := p.discard(ctx, dst); err != nil {
 			return err
 		}
 		dst = nil
 	}
-	switch {
-	case later:
+	switch withheld := p.whyWithheld(&src.record); {
+	case later, withheld != nil && p.catchUp.running:
 	case src.isRegular():
 		return p.yieldFile(ctx, &File{source: src, old: dst})
+	case dst == nil && withheld != nil:
+		p.fail(p.source.path(src.key), withheld)
 	case dst == nil && holds(p.to, src.kind):
 		return p.makeSpecial(ctx, &src.record)
 	}

@@ -144,7 +144,7 @@ func (v *viewer) recordedBefore(ctx context.Context, next *node) {
 func wasRemoved(r *record) bool {
 	switch m := r.from; {
 	case r.link != "":
-		return m.kept().Links && holds(m.mount, r.kind)
+		return m.kept().Links && holds(m.mount, r.kind) && !r.withheld
 	case r.isDir() && r.key != "", r.isRegular() && m.nested:
 		return m.kept().Modes && keepsAttr(m.mount)
 	}

@@ -82,7 +82,7 @@ func (s *Service) resolve(p string) (found []tree.Inode, _ error) {
 	places := slices.DeleteFunc(namespace.Covering(s.raft.State(), p), func(at namespace.Place) bool { return at.Mount.Tree() == nil })
 	err := s.keeper.Trees(func(t *tree.Tx) error {
 		for _, at := range places {
-			if n, err := t.Resolve(at.Mount.ID, at.Path, true); err == nil {
+			if n, err := t.ResolveToRead(at.Mount.ID, at.Path, true); err == nil {
 				found = append(found, n)
 			} else if len(places) == 1 || !errors.Is(err, errs.NotFound) { // else the path only leads to other volumes
 				return err

@@ -53,6 +53,10 @@ type Line struct {
 	Group  string              `json:"inode,omitempty"`
 	Xattrs map[fsm.Path][]byte `json:"xattrs,omitempty"`
 
+	// These are of a link.
+	Origin   fsm.Path `json:"origin,omitempty"`   // an attr.Origin; unknown if it is empty
+	Withheld bool     `json:"withheld,omitempty"` // the copy lacks it on purpose
+
 	// These are of an index.
 	Tag       string `json:"etag,omitempty"`       // of the object that it holds for
 	ChangedNs int64  `json:"changed_ns,omitempty"` // of two lines for a path, the later one wins
@@ -98,6 +102,14 @@ func (l *Line) Attr() attr.Change {
 		c.Xattrs[string(name)] = append([]byte{}, value...) // nil would remove it
 	}
 	return c
+}
+
+// IndexTrust returns the trust of a link in an index. All writers of a bucket write that, so none is trusted.
+func (l *Line) IndexTrust() attr.Trust {
+	if attr.Origin(l.Origin) == attr.InertOrigin {
+		return attr.Inert
+	}
+	return attr.Unverified
 }
 
 // Check refuses what could lead out of the root, or that no tree can hold.

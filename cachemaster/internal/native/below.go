@@ -13,6 +13,7 @@ import (
 	"millrace/cachemaster/fsm"
 	"millrace/cachemaster/namespace"
 	"millrace/cachemaster/tree"
+	"millrace/internal/access"
 	"millrace/internal/attr"
 	"millrace/internal/errs"
 	"millrace/internal/ufskind"
@@ -21,6 +22,8 @@ import (
 
 var errNotHeld error = errs.Errorf(errs.CrossStore, "the under-store cannot rename a directory, and has files in it that were not written lately through the cluster").
 	WithHint("move the files one by one, as mv and `millrace mv` do")
+
+var errTooManyLinks error = errs.Errorf(errs.NotFound, "it leads through too many symbolic links")
 
 // survey finds out what an under-store has at the names of one change of its tree.
 type survey struct {
@@ -36,11 +39,11 @@ type survey struct {
 // With imply, missing directories come about.
 func (s *survey) name(ctx context.Context, p string, imply bool) (string, error) {
 	for range tree.MaxFollowed {
-		h, err := Overlay{s.Service}.Find(s.mount, p)
+		h, err := s.findFor(access.Write, s.mount, p)
 		if err == nil && h.Info.Type != 0 && !h.Pending {
 			var f namespace.File // the lookup drops from the tree what somebody else has replaced
 			if f, err = s.stat(ctx, h.Path); err == nil && !sameInode(&f.Info, &h.Info) {
-				h, err = Overlay{s.Service}.Find(s.mount, p)
+				h, err = s.findFor(access.Write, s.mount, p)
 			}
 		}
 		if p = h.Path; err == nil && h.Info.Type == 0 && (!h.New || imply) {
@@ -51,7 +54,7 @@ func (s *survey) name(ctx context.Context, p string, imply bool) (string, error)
 			return h.Path, err
 		}
 	}
-	return "", errs.Errorf(errs.NotFound, "it leads through too many symbolic links")
+	return "", errTooManyLinks
 }
 
 // sameInode reports whether found is the inode of held.
@@ -81,7 +84,7 @@ func (s *survey) beyond(ctx context.Context, dir, p string, imply bool) (string,
 			return p, nil
 		case rest != "" && f.Info.Attr != nil && f.Info.Attr.Link != "" && f.Info.Type == ufs.Dir:
 			if to, inside := namespace.LinkTarget(dir, f.Info.Attr.Link); inside {
-				return ufs.Join(to, rest), nil
+				return ufs.Join(to, rest), s.checkLink(dir, to, f.Info.Attr)
 			}
 			return p, errs.Errorf(errs.Unsupported, "%s is a link that only mounts follow", absolute(s.mount, dir))
 		case rest != "" && f.Info.Type != ufs.Dir:
@@ -137,15 +140,18 @@ func (s *survey) adopt(ctx context.Context, p string, f *namespace.File) error {
 		a.Type = syscall.S_IFDIR
 	}
 	if a.GetIndexed() && a.GetType() == syscall.S_IFLNK && err == nil {
-		err = s.adoptLink(ctx, p, a)
+		err = s.adoptLink(ctx, p, a, info.Attr.Trust)
 	}
 	s.below.Names = append(s.below.Names, a)
 	return err
 }
 
 // adoptLink completes the adoption of a link of the attribute index.
-func (s *survey) adoptLink(ctx context.Context, p string, a *api.TreeAdopt) error {
-	a.Opaque = s.Namespace.IsOpaque(s.mount, p, string(a.GetTarget()))
+func (s *survey) adoptLink(ctx context.Context, p string, a *api.TreeAdopt, trust attr.Trust) (err error) {
+	a.Opaque, a.ByTarget, err = s.LinkMarks(ctx, namespace.Place{Mount: s.mount, Path: p}, string(a.GetTarget()), trust.Origin(string(s.mount.Path)))
+	if err != nil {
+		return err
+	}
 	object, err := s.Namespace.StatStored(ctx, absolute(s.mount, p))
 	a.Object.Tag, a.Object.Size = []byte(object.Info.Tag), object.Info.Size
 	return err

@@ -13,6 +13,9 @@ import (
 
 // Make makes an inode of any type in a native under-store. It sets made.At.
 func (s *Service) Make(ctx context.Context, at namespace.Place, made *api.TreeMake) error {
+	if err := s.markLink(ctx, at.Mount, absolute(at.Mount, at.Path), made); err != nil {
+		return err
+	}
 	return s.applyAt(ctx, at, &api.TreeOp{Change: &api.TreeOp_Make{Make: made}}, func(t *tree.Tx) (err error) {
 		made.At, err = nameOf(t, at.Mount.ID, at.Path)
 		return err

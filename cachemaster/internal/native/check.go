@@ -9,6 +9,7 @@ import (
 	"millrace/cachemaster/namespace"
 	"millrace/cachemaster/tree"
 	"millrace/internal/access"
+	"millrace/internal/attr"
 	"millrace/internal/errs"
 	"millrace/internal/nspath"
 )
@@ -50,7 +51,10 @@ func (c *check) authorize(op *api.TreeOp) error {
 	rights, first, last := c.rights, c.paths[0], c.paths[len(c.paths)-1]
 	if made := op.GetMake(); len(made.GetTarget()) > 0 {
 		leadsOut := rights.Authorize(access.Change{Op: access.Symlink, Path: first, To: string(made.GetTarget()), Root: string(c.mount.Path)})
-		if made.Opaque = leadsOut != nil; c.mount.Back != nil && namespace.IsFileSystem(c.mount) { // which gets a real link, and follows it
+		if leadsOut != nil {
+			made.Origin = []byte(attr.InertOrigin)
+		}
+		if c.mount.Back != nil && namespace.IsFileSystem(c.mount) { // which gets a real link, and follows it
 			err = leadsOut
 		}
 	}

@@ -33,7 +33,7 @@ func followed(t *tree.Tx, n tree.Inode, p string) ufs.Info {
 	if n.Type() != syscall.S_IFLNK {
 		return info
 	}
-	target, err := t.Resolve(n.GetVolume(), p, true)
+	target, err := t.ResolveToRead(n.GetVolume(), p, true)
 	if err != nil {
 		return info
 	}

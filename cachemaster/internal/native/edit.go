@@ -43,6 +43,9 @@ func (s *Service) Edit(ctx context.Context, at namespace.Place, r edit.Request) 
 		}
 		return resolve(t, at, after, &r, op)
 	})
+	if err == nil {
+		err = s.markLink(ctx, at.Mount, r.Path, op.GetMake())
+	}
 	if err == nil && result == nil {
 		result, err = s.apply(ctx, at.Mount, op)
 	}
@@ -72,7 +75,7 @@ func resolve(t *tree.Tx, at namespace.Place, to string, r *edit.Request, op *api
 		name, err := nameOf(t, volume, at.Path)
 		made := &api.TreeMake{At: name, Type: syscall.S_IFDIR, Attr: wire.FromChange(r.Attr)}
 		if r.Op == edit.Symlink {
-			made.Type, made.Target = syscall.S_IFLNK, []byte(r.To)
+			made.Type, made.Target, made.Origin = syscall.S_IFLNK, []byte(r.To), []byte(r.Attr.Origin)
 		}
 		op.Change = &api.TreeOp_Make{Make: made}
 		return err
@@ -147,7 +150,7 @@ func (s *Service) Xattrs(ctx context.Context, at namespace.Place) (all map[strin
 		return s.xattrsOver(ctx, at)
 	}
 	err = s.Store.Trees(func(t *tree.Tx) error {
-		n, err := t.Resolve(at.Mount.ID, at.Path, false)
+		n, err := t.ResolveToRead(at.Mount.ID, at.Path, false)
 		all = t.Xattrs(n.ID)
 		return err
 	})

@@ -162,6 +162,9 @@ func (s *Server) Change(ctx context.Context, asked *api.TreeOp) (*api.TreeChange
 	if caller.Target = c.verb + " " + strings.Join(c.paths, " "); err != nil || expired {
 		return &api.TreeChangeReply{Expired: expired}, err
 	}
+	if err := s.markLink(ctx, c.mount, c.paths[0], op.GetMake()); err != nil {
+		return nil, err
+	}
 	var result *api.TreeResult
 	if c.mount.Back != nil {
 		result, err = s.changeOver(ctx, over{mount: c.mount, op: op, subscriber: asked.GetSubscriber(), paths: c.paths})

@@ -9,6 +9,7 @@ import (
 	"millrace/cachemaster/namespace"
 	"millrace/cachemaster/tree"
 	"millrace/internal/attr"
+	"millrace/internal/nspath"
 	"millrace/ufs"
 )
 
@@ -17,8 +18,11 @@ func (s *Server) commitOver(ctx context.Context, r *api.TreeCommitRequest, op *a
 	commit, m := op.GetCommit(), c.mount
 	o, byName := over{mount: m, op: op, paths: c.paths, imply: true, subscriber: r.GetSubscriber(), principal: c.rights.Name}, commit.GetInode() == 0
 	if commit.At = nil; byName {
-		o.paths, commit.At = []string{string(r.GetPath())}, &api.TreeName{Path: []byte(s.target(ctx, m, string(r.GetPath())))}
-		if _, err := s.Modes.For(ctx).Commit(ctx, o.paths[0], attr.Change{}); err != nil { // for the directories above it
+		target, err := s.target(ctx, m, string(r.GetPath()))
+		if o.paths, commit.At = []string{string(r.GetPath())}, (&api.TreeName{Path: []byte(target)}); err == nil {
+			_, err = s.Modes.For(ctx).Commit(ctx, o.paths[0], attr.Change{}) // for the directories above it
+		}
+		if err != nil {
 			return nil, cmp.Or(s.Raft.Confirm(ctx), err)
 		}
 	}
@@ -46,16 +50,18 @@ func (s *Server) commitOver(ctx context.Context, r *api.TreeCommitRequest, op *a
 }
 
 // target returns the file that a writer by path writes: where a link at p leads, if that is a file.
-func (s *Service) target(ctx context.Context, m fsm.Mount, p string) string {
+func (s *Service) target(ctx context.Context, m fsm.Mount, p string) (string, error) {
 	f, err := s.Namespace.Stat(ctx, p, false)
 	if err != nil || !ufs.IsLinkVersion(f.Info.Version()) {
-		return p
+		return p, nil //nolint:nilerr // the commit looks again
 	} else if to := absolute(m, f.Info.Path); to != p {
-		return to
+		below, _ := nspath.Rel(p, string(m.Path))
+		to, err = (&survey{Service: s, mount: m, below: &api.TreeBelow{}}).end(ctx, below)
+		return absolute(m, to), err
 	} else if to, inside := namespace.LinkTarget(f.Info.Path, f.Info.Attr.Link); inside && f.Info.Attr.Inode == nil && !f.Info.Attr.Indexed {
-		return absolute(m, to)
+		return absolute(m, to), nil
 	}
-	return p
+	return p, nil
 }
 
 // awaitRoom reports whether pending_limit lets a commit in. The file's own bytes do not count, or it

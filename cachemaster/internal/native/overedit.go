@@ -24,7 +24,11 @@ func (s *Service) editOver(ctx context.Context, at namespace.Place, r *edit.Requ
 	case edit.Mkdir:
 		o.op.Change, o.imply = &api.TreeOp_Make{Make: &api.TreeMake{At: name, Type: syscall.S_IFDIR, Attr: wire.FromChange(r.Attr)}}, r.Parents
 	case edit.Symlink:
-		o.op.Change = &api.TreeOp_Make{Make: &api.TreeMake{At: name, Type: syscall.S_IFLNK, Attr: wire.FromChange(r.Attr), Target: []byte(r.To)}}
+		made := &api.TreeMake{At: name, Type: syscall.S_IFLNK, Attr: wire.FromChange(r.Attr), Target: []byte(r.To), Origin: []byte(r.Attr.Origin)}
+		if err := s.markLink(ctx, at.Mount, r.Path, made); err != nil {
+			return ufs.Info{}, err
+		}
+		o.op.Change = &api.TreeOp_Make{Make: made}
 	case edit.SetAttr:
 		o.op.Change = &api.TreeOp_SetAttr{SetAttr: &api.TreeSetAttr{At: name, Attr: wire.FromChange(r.Attr), IfTag: ifTag}}
 	case edit.Remove:
@@ -103,7 +107,7 @@ func (s *Service) xattrsOver(ctx context.Context, at namespace.Place) (all map[s
 		return nil, err
 	}
 	err := s.Store.Trees(func(t *tree.Tx) error {
-		if n := t.At(at.Mount.ID, find(t, at.Mount.ID, at.Path).Path); n.Exists() {
+		if n := t.At(at.Mount.ID, find(t, access.Read, at.Mount.ID, at.Path).Path); n.Exists() {
 			all = t.Xattrs(n.ID)
 		}
 		return nil

@@ -8,6 +8,7 @@ import (
 	"millrace/cachemaster/fsm"
 	"millrace/cachemaster/namespace"
 	"millrace/cachemaster/tree"
+	"millrace/internal/access"
 	"millrace/internal/errs"
 	"millrace/ufs"
 )
@@ -16,16 +17,20 @@ import (
 type Overlay struct{ *Service }
 
 // Find implements namespace.Overlay.
-func (o Overlay) Find(m fsm.Mount, p string) (h namespace.Held, _ error) {
-	err := o.Store.Trees(func(t *tree.Tx) error {
-		h = find(t, m.ID, p)
+func (o Overlay) Find(m fsm.Mount, p string) (namespace.Held, error) {
+	return o.findFor(access.Read, m, p)
+}
+
+func (s *Service) findFor(l access.Level, m fsm.Mount, p string) (h namespace.Held, _ error) {
+	err := s.Store.Trees(func(t *tree.Tx) error {
+		h = find(t, l, m.ID, p)
 		return nil
 	})
 	return h, err
 }
 
-func find(t *tree.Tx, volume uint64, p string) namespace.Held {
-	h, n, dir, hidden := trace(t, volume, p)
+func find(t *tree.Tx, l access.Level, volume uint64, p string) namespace.Held {
+	h, n, dir, hidden := trace(t, l, volume, p)
 	if h.Now = t.Counter(); !dir.Exists() { // the tree was removed a moment ago
 		return h
 	}
@@ -44,7 +49,7 @@ func find(t *tree.Tx, volume uint64, p string) namespace.Held {
 
 // trace follows a path as far as the tree has it, to n or else to dir. hidden says that the tree
 // rules out anything there.
-func trace(t *tree.Tx, volume uint64, p string) (h namespace.Held, n, dir tree.Inode, hidden bool) {
+func trace(t *tree.Tx, l access.Level, volume uint64, p string) (h namespace.Held, n, dir tree.Inode, hidden bool) {
 	root := t.At(volume, "")
 	h.Path, n, dir = p, root, root
 	for rest, followed := p, 0; rest != "" && dir.Exists(); {
@@ -58,7 +63,7 @@ func trace(t *tree.Tx, volume uint64, p string) (h namespace.Held, n, dir tree.I
 			dir, h.Nearest = n, at
 		case !n.Exists():
 			return h, n, dir, t.Key(volume, at+"/").IsPending()
-		case n.Type() != syscall.S_IFLNK || n.GetOpaque() || !inside || followed == tree.MaxFollowed:
+		case n.Type() != syscall.S_IFLNK || !inside || followed == tree.MaxFollowed || !tree.Follows(t.Grants, n.Trust(), l, volume, at, to):
 			return h, tree.Inode{}, dir, true
 		default:
 			rest, followed = ufs.Join(to, rest), followed+1

@@ -44,10 +44,11 @@ func (s *Service) places(ctx context.Context, p string) (all []namespace.Place, 
 func (s *Service) throughLinks(at namespace.Place) (all []namespace.Place) {
 	for p, inside := at.Path, true; inside && len(all) < tree.MaxFollowed; {
 		h, _ := Overlay{s}.Find(at.Mount, p) // damage fails the next read too
-		if all = append(all, namespace.Place{Mount: at.Mount, Path: h.Path}); !ufs.IsLinkVersion(h.Info.Version()) || h.Info.Attr.Inode.Opaque {
+		if all = append(all, namespace.Place{Mount: at.Mount, Path: h.Path}); !ufs.IsLinkVersion(h.Info.Version()) {
 			break
 		}
 		p, inside = namespace.LinkTarget(h.Path, h.Info.Attr.Link)
+		inside = inside && s.Namespace.Follows(h.Info.Attr.Trust, access.Read, all[len(all)-1], p)
 	}
 	return all
 }

@@ -242,6 +242,7 @@ func (r *rig) elect(earlier *leader) {
 			Namespace: namespace.New(namespace.DefaultConfig(), time.Now, r.store.State, stores), Stores: stores,
 			DirTime:    func(f *namespace.File) (time.Time, error) { return f.Info.MTime, nil },
 			UseIfKnown: func(context.Context, string) error { return r.noRounds },
+			Secure:     func() bool { return false },
 			Uncover:    func(context.Context, fsm.Mount) error { return r.setThrough(true) },
 		})
 		s.Namespace.UseOverlay(Overlay{s})

@@ -151,7 +151,7 @@ func (s *Server) StatFile(ctx context.Context, r *api.StatFileRequest) (*api.Tre
 	var m fsm.Mount
 	err := s.read(ctx, func(t *tree.Tx) (err error) {
 		if m, err = s.mount(r.GetVolume()); err == nil {
-			n, err = t.Resolve(m.ID, string(r.GetPath()), true)
+			n, err = t.ResolveToRead(m.ID, string(r.GetPath()), true)
 		}
 		return err
 	})
@@ -206,7 +206,7 @@ func readInode(t *tree.Tx, r *api.ExtentsRequest, id uint64, content *api.TreeCo
 	if r.GetInode() != 0 {
 		n, _ = t.Inode(r.GetInode())
 	} else if content.GetUsers() > 0 {
-		n, _ = t.Resolve(r.GetVolume(), string(r.GetPath()), true)
+		n, _ = t.ResolveToRead(r.GetVolume(), string(r.GetPath()), true)
 	}
 	if n.GetContent() != id && n.GetFirstContent() != id {
 		n, _ = t.Inode(content.GetInode())
@@ -226,7 +226,7 @@ func (s *Server) checkReader(t *tree.Tx, r *api.ExtentsRequest, n tree.Inode) er
 			return nil
 		}
 	}
-	if now, _ := t.Resolve(m.ID, p, true); now.Tag() != tag || now.GetSize() != r.GetSize() {
+	if now, _ := t.ResolveToRead(m.ID, p, true); now.Tag() != tag || now.GetSize() != r.GetSize() {
 		return errs.Errorf(errs.Stale, "the file was changed or removed")
 	}
 	return nil

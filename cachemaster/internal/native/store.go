@@ -25,7 +25,7 @@ type Store struct {
 // Stat implements ufs.Store.
 func (s Store) Stat(_ context.Context, p string) (info ufs.Info, err error) {
 	err = s.Trees.Trees(func(t *tree.Tx) error {
-		n, err := t.Resolve(s.Volume, p, false)
+		n, err := t.ResolveToRead(s.Volume, p, false)
 		if errors.Is(err, errs.NotDir) {
 			return errs.NotFound
 		} else if err == nil {
@@ -50,7 +50,7 @@ func (s Store) List(ctx context.Context, dir string, opts ufs.ListOptions) iter.
 		l := &listing{opts: opts, dir: dir, after: opts.After}
 		for first, done := true, false; !done; first = false {
 			err := s.Trees.Trees(func(t *tree.Tx) error {
-				n, err := t.Resolve(s.Volume, dir, true)
+				n, err := t.ResolveToRead(s.Volume, dir, true)
 				if err == nil && !n.IsDir() {
 					err = errs.NotDir
 				}

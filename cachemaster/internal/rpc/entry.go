@@ -11,6 +11,7 @@ import (
 	"millrace/cachemaster/internal/convert"
 	"millrace/cachemaster/internal/modes"
 	"millrace/cachemaster/namespace"
+	"millrace/internal/attr"
 	"millrace/internal/errs"
 	"millrace/ufs"
 )
@@ -51,6 +52,9 @@ func (d *Deps) describe(f *namespace.File, withTicket bool, key []byte) (*api.En
 		e.WriteBack = f.Mount.Back != nil
 		e.Attr, e.StrictAttr = wire.FromAttr(f.Info.Attr), namespace.StrictAttr(f.Mount)
 		e.Writable = writable && !e.GetAttr().GetInode().GetReadOnly()
+		if a := f.Info.Attr; a != nil && a.Link != "" && (d.Security.On() || a.Trust == attr.Inert) {
+			e.Attr.Origin = []byte(a.Trust.Origin(string(f.Mount.Path)))
+		}
 	}
 	if f.Info.Type == ufs.Dir {
 		e.Path, e.Marker = []byte(f.Path), f.Info.Marker

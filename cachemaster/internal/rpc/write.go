@@ -18,6 +18,7 @@ import (
 	"millrace/cachemaster/internal/modes"
 	"millrace/cachemaster/namespace"
 	"millrace/internal/access"
+	"millrace/internal/attr"
 	"millrace/internal/errs"
 	"millrace/ufs"
 )
@@ -271,6 +272,7 @@ func editOf(r *api.EditRequest) edit.Request {
 		IfVersion: string(r.GetIfVersion()), Attr: wire.ToChange(r.GetAttr()),
 		Dir: r.GetDir(), Prune: r.GetPrune(), NoReplace: r.GetNoReplace(), Parents: r.GetParents(), Cached: r.GetCached(),
 	}
+	out.Attr.Origin = attr.Origin(r.GetOrigin())
 	if f := r.GetFound(); f != nil {
 		out.Found = &edit.Found{Dir: f.GetDir(), Tag: string(f.GetTag()), Size: f.GetSize(), MTime: f.GetMtimeNs(), Cached: f.GetCached()}
 	}

@@ -73,7 +73,7 @@ func (a *attempt) note(node *api.TreeNode, size int64) error {
 		a.run.found.add(1, size)
 	}
 	if a.job.GetConfined() && access.LeadsAnywhere(string(n.GetTarget())) {
-		n.Opaque = true
+		n.Opaque, n.ByTarget = true, false
 	}
 	if a.maker != nil && n.Exists() {
 		own := modes.Copied(a.maker, attr.Change{Mode: &n.Mode, UID: &n.Uid, GID: &n.Gid}, n.IsDir())

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"path"
 	"slices"
 	"strings"
 	"syscall"
@@ -41,6 +42,7 @@ func (a *attempt) listObjects(ctx context.Context) error {
 	w.line = func(info ufs.Info) (*manifest.Line, error) {
 		return a.s.Namespace.IndexLine(ctx, a.source.Mount, &info)
 	}
+	w.mark = func(p string, link *api.TreeInode, trust attr.Trust) error { return a.markLink(ctx, p, link, trust) }
 	w.modes = newSourceModes(ctx, a, store)
 	if v, ok := ufs.As[ufs.Versioner](store); ok && a.job.GetMethod() == versions {
 		w.object = probed(ctx, store, v.VersionIDs(ctx, a.source.Path))
@@ -91,6 +93,7 @@ type objectWalk struct {
 	object func(ufs.Info) (ufs.Object, error)
 	line   func(ufs.Info) (*manifest.Line, error)
 	modes  func(ufs.Info) (*attr.Attr, error)
+	mark   func(string, *api.TreeInode, attr.Trust) error
 	parent tree.Inode // of the snapshot, whose owner its files get
 	open   []openDir  // from the top down to the last name
 }
@@ -206,8 +209,10 @@ func (w *objectWalk) noteAt(info ufs.Info, node *api.TreeNode) error {
 	}
 	if held != nil {
 		w.takeAttributes(node, held)
+		err = cmp.Or(err, w.mark(info.Path, node.GetInode(), tree.Inode{TreeInode: held.GetInode()}.Trust()))
 	} else if line != nil {
 		w.takeLine(node, line)
+		err = cmp.Or(err, w.mark(info.Path, node.GetInode(), line.IndexTrust()))
 	}
 	return cmp.Or(err, w.note(node, node.GetOrigin().GetSize()))
 }
@@ -218,7 +223,6 @@ func (w *objectWalk) takeLine(node *api.TreeNode, l *manifest.Line) {
 	n.Uid, n.Gid, n.MtimeNs = *cmp.Or(l.UID, &n.Uid), *cmp.Or(l.GID, &n.Gid), *cmp.Or(l.MTime, &n.MtimeNs)
 	if node.Xattrs = wire.FromChange(l.Attr()).GetXattrs(); l.Link != "" {
 		n.Target, n.Size, node.Origin = []byte(l.Link), int64(len(l.Link)), nil
-		n.Opaque = w.s.Namespace.IsOpaque(w.source.Mount, string(l.Path), string(l.Link))
 	}
 }
 
@@ -234,10 +238,20 @@ func (w *objectWalk) takeAttributes(node, held *api.TreeNode) {
 	if unset&attr.UnsetGID == 0 {
 		n.Gid = from.GetGid()
 	}
-	n.MtimeNs, n.Device, n.Target, n.Opaque, node.Xattrs = from.GetMtimeNs(), from.GetDevice(), from.GetTarget(), from.GetOpaque(), held.GetXattrs()
+	n.MtimeNs, n.Device, n.Target, node.Xattrs = from.GetMtimeNs(), from.GetDevice(), from.GetTarget(), held.GetXattrs()
 	if n.GetMode()&syscall.S_IFMT != syscall.S_IFREG {
 		n.Size, node.Origin = from.GetSize(), nil
 	}
+}
+
+// markLink passes the trust at a path of the source on to its copy n, if that is a link.
+func (a *attempt) markLink(ctx context.Context, p string, n *api.TreeInode, trust attr.Trust) (err error) {
+	if len(n.GetTarget()) > 0 {
+		link := namespace.Place{Path: path.Join(string(a.job.GetTarget()), strings.TrimPrefix(p, a.source.Path))}
+		link.Mount, _ = a.s.Raft.State().MountByID(a.job.GetVolume()) // without it the next step fails
+		n.Opaque, n.ByTarget, err = a.s.Volumes.LinkMarks(ctx, link, string(n.GetTarget()), trust.Origin(string(a.source.Mount.Path)))
+	}
+	return err
 }
 
 func (a *attempt) originOf(obj ufs.Object) *api.StoredObject {

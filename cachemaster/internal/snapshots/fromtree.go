@@ -23,7 +23,7 @@ func (a *attempt) listTree(ctx context.Context) error {
 			_, err := a.step(ctx, thaw)
 			return err
 		})
-		top, err := t.Resolve(a.source.Mount.ID, a.source.Path, true)
+		top, err := t.ResolveToRead(a.source.Mount.ID, a.source.Path, true)
 		if err == nil {
 			err = modes.ReadTree(ctx, t, a.source.Mount, top)
 		}

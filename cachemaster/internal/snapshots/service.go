@@ -20,6 +20,7 @@ import (
 	"millrace/cachemaster/namespace"
 	"millrace/cachemaster/tree"
 	"millrace/internal/access"
+	"millrace/internal/attr"
 	"millrace/internal/errs"
 	"millrace/internal/nspath"
 )
@@ -50,6 +51,7 @@ type Store interface {
 type Volumes interface {
 	Apply(ctx context.Context, volume uint64, op *api.TreeOp) (*api.TreeResult, error)
 	MakeDirs(ctx context.Context, at namespace.Place) (tree.Inode, error)
+	LinkMarks(ctx context.Context, link namespace.Place, target string, origin attr.Origin) (opaque, byTarget bool, _ error)
 	Changed(path string)
 	Flush(ctx context.Context, at namespace.Place) error
 	CopyOrigin(ctx context.Context, by members.Worker, m fsm.Mount, inode uint64) error
