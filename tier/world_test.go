@@ -412,6 +412,9 @@ func (w *world) settle(*rapid.T) {
 	w.s.upkeep()
 	w.s.upkeep()
 	for _, d := range w.s.dirs {
+		if errors.Is(d.failure(), syscall.ENOSPC) { // it could not be opened, and gets a new ledger when it is
+			continue
+		}
 		if n := d.ledger.state().held; n != 0 && !w.faulty {
 			w.rt.Fatalf("%d bytes are held in %s, and nobody has them", n, d.root)
 		}
