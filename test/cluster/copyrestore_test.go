@@ -10,6 +10,7 @@ import (
 	"os"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/aws/aws-sdk-go-v2/service/s3"
 
@@ -43,6 +44,17 @@ func (c *copying) wantModes(t *testing.T, dir string, want map[string]string) {
 	}
 	if !maps.Equal(got, want) {
 		t.Errorf("%s has %v, want %v", dir, got, want)
+	}
+}
+
+func restoreSameBytesAgain(t *testing.T, b between) {
+	for _, mode := range []uint32{0o600, 0o644} {
+		must.OK(t, writeWhole(bounded(t), b.cl, "/scratch/same/from/empty", nil))
+		then := time.Unix(int64(mode), 0)
+		must.OK(t, second(b.cl.SetAttr(bounded(t), "/scratch/same/from/empty", "", client.AttrChange{Mode: &mode, MTime: &then})))
+		b.copy(t, copyOf("/scratch/same/from", b.dst))
+		b.copy(t, copyOf(b.dst, "/scratch/same/to"))
+		b.wantModes(t, "/scratch/same/to", map[string]string{"empty": fmt.Sprintf("%o", mode)})
 	}
 }
 

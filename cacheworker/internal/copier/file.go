@@ -33,6 +33,7 @@ type file struct {
 	ticket *block.Ticket
 	from   *api.UFSMount
 	label  label
+	began  time.Time
 
 	target  *api.CopyTarget
 	to      *api.UFSMount
@@ -56,6 +57,7 @@ func (f *file) copyItem(ctx context.Context, item *api.CopyItem) error {
 		return err
 	}
 	f.item, f.ticket, f.size, f.label = item, t, t.Length, newLabel(f.job, t.Tag, t.Length, item.GetModifiedNs())
+	f.began = time.Now()
 	f.read = func(ctx context.Context, p []byte, offset int64) error { return f.s.readAt(ctx, t, p, offset) }
 	return f.copy(ctx)
 }
@@ -171,7 +173,7 @@ func (f *file) describe(ctx context.Context, parts *parts) (map[string]string, e
 		return map[string]string{}, nil
 	}
 	large, recorded := f.size > maxWhole, f.item.GetRecorded()
-	m, err := f.s.cfg.Origin.Describe(ctx, f.ticket, objmeta.Query{Modified: f.item.GetModifiedNs() / int64(time.Second), Age: time.Minute, Checksums: large && !recorded})
+	m, err := f.sourceMetadata(ctx, large && !recorded)
 	if err != nil {
 		return nil, err
 	}

@@ -47,9 +47,16 @@ func attrIn(headers map[string]string) (a attr.Change) {
 	return a
 }
 
+// sourceMetadata returns that of the upload which was listed. An earlier one of the same bytes has the
+// same ETag, and may have another mode and time.
+func (f *file) sourceMetadata(ctx context.Context, checksums bool) (objmeta.Metadata, error) {
+	q := objmeta.Query{Modified: f.item.GetModifiedNs() / int64(time.Second), Age: time.Since(f.began), Checksums: checksums}
+	return f.s.cfg.Origin.Describe(ctx, f.ticket, q)
+}
+
 // hasTime reports whether the source's metadata gives its copy this time. HDFS keeps milliseconds.
 func (f *file) hasTime(ctx context.Context, t time.Time) (bool, error) {
-	m, err := f.s.cfg.Origin.Describe(ctx, f.ticket, objmeta.Query{Age: time.Minute})
+	m, err := f.sourceMetadata(ctx, false)
 	own := attrIn(maps.Collect(m.Headers()))
 	return own.Mode != nil && own.MTime != nil && (t.Equal(*own.MTime) || t.Equal(own.MTime.Truncate(time.Millisecond))), err
 }
