@@ -123,8 +123,11 @@ func (ls *layers) push(ctx context.Context, m *manifestFile, top string) {
 	}
 	l.pull, l.stop = iter.Pull(func(yield func(*record) bool) {
 		err := ls.scan(ctx, m, func(r *record) bool {
+			if !l.adopt(r, root) {
+				return true
+			}
 			r.origin = ls.credibleOrigin(m, r)
-			return !l.adopt(r, root) || yield(r)
+			return yield(r)
 		})
 		if err != nil {
 			ls.broken(l, err)

@@ -325,14 +325,23 @@ func (p *planner) copy(ctx context.Context, both pair, later, shared bool) error
 		}
 		dst = nil
 	}
-	switch withheld := p.whyWithheld(&src.record); {
-	case later, withheld != nil && p.catchUp.running:
+	switch {
+	case later:
 	case src.isRegular():
 		return p.yieldFile(ctx, &File{source: src, old: dst})
-	case dst == nil && withheld != nil:
-		p.fail(p.source.path(src.key), withheld)
 	case dst == nil && holds(p.to, src.kind):
-		return p.makeSpecial(ctx, &src.record)
+		return p.makeOrWithhold(ctx, &src.record)
+	}
+	return nil
+}
+
+func (p *planner) makeOrWithhold(ctx context.Context, r *record) error {
+	warning := p.whyWithheld(r)
+	if warning == nil {
+		return p.makeSpecial(ctx, r)
+	}
+	if !p.catchUp.running { // which would report it again
+		p.fail(p.source.path(r.key), warning)
 	}
 	return nil
 }
