@@ -1231,6 +1231,9 @@ type Attr struct {
 	Indexed       bool                   `protobuf:"varint,8,opt,name=indexed,proto3" json:"indexed,omitempty"` // it comes from a bucket's attribute index
 	Unset         uint32                 `protobuf:"varint,9,opt,name=unset,proto3" json:"unset,omitempty"`     // of such: as in Inode
 	Origin        []byte                 `protobuf:"bytes,10,opt,name=origin,proto3" json:"origin,omitempty"`   // of a symbolic link
+	Acl           []byte                 `protobuf:"bytes,11,opt,name=acl,proto3" json:"acl,omitempty"`         // mode grants nobody more than this does
+	DefaultAcl    []byte                 `protobuf:"bytes,12,opt,name=default_acl,json=defaultAcl,proto3" json:"default_acl,omitempty"`
+	KeepsAcls     bool                   `protobuf:"varint,13,opt,name=keeps_acls,json=keepsAcls,proto3" json:"keeps_acls,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1333,6 +1336,27 @@ func (x *Attr) GetOrigin() []byte {
 		return x.Origin
 	}
 	return nil
+}
+
+func (x *Attr) GetAcl() []byte {
+	if x != nil {
+		return x.Acl
+	}
+	return nil
+}
+
+func (x *Attr) GetDefaultAcl() []byte {
+	if x != nil {
+		return x.DefaultAcl
+	}
+	return nil
+}
+
+func (x *Attr) GetKeepsAcls() bool {
+	if x != nil {
+		return x.KeepsAcls
+	}
+	return false
 }
 
 // Inode is what only a native under-store knows of a name; see internal/attr.
@@ -1509,6 +1533,9 @@ type AttrChange struct {
 	AtimeNs       *int64                 `protobuf:"varint,4,opt,name=atime_ns,json=atimeNs,proto3,oneof" json:"atime_ns,omitempty"`
 	MtimeNs       *int64                 `protobuf:"varint,5,opt,name=mtime_ns,json=mtimeNs,proto3,oneof" json:"mtime_ns,omitempty"`
 	Xattrs        []*Xattr               `protobuf:"bytes,6,rep,name=xattrs,proto3" json:"xattrs,omitempty"`
+	Acl           []byte                 `protobuf:"bytes,7,opt,name=acl,proto3,oneof" json:"acl,omitempty"` // empty: it is removed
+	DefaultAcl    []byte                 `protobuf:"bytes,8,opt,name=default_acl,json=defaultAcl,proto3,oneof" json:"default_acl,omitempty"`
+	Umasked       uint32                 `protobuf:"varint,9,opt,name=umasked,proto3" json:"umasked,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1583,6 +1610,27 @@ func (x *AttrChange) GetXattrs() []*Xattr {
 		return x.Xattrs
 	}
 	return nil
+}
+
+func (x *AttrChange) GetAcl() []byte {
+	if x != nil {
+		return x.Acl
+	}
+	return nil
+}
+
+func (x *AttrChange) GetDefaultAcl() []byte {
+	if x != nil {
+		return x.DefaultAcl
+	}
+	return nil
+}
+
+func (x *AttrChange) GetUmasked() uint32 {
+	if x != nil {
+		return x.Umasked
+	}
+	return 0
 }
 
 // Xattr is an extended attribute.
@@ -1938,7 +1986,7 @@ const file_common_proto_rawDesc = "" +
 	"\x04kind\x18\x01 \x01(\rR\x04kind\x12%\n" +
 	"\x0eleader_address\x18\x02 \x01(\tR\rleaderAddress\x12\x12\n" +
 	"\x04hint\x18\x03 \x01(\tR\x04hint\x12\x18\n" +
-	"\aoutside\x18\x1e \x01(\bR\aoutside\"\xfa\x01\n" +
+	"\aoutside\x18\x1e \x01(\bR\aoutside\"\xcc\x02\n" +
 	"\x04Attr\x12\x12\n" +
 	"\x04mode\x18\x01 \x01(\rR\x04mode\x12\x10\n" +
 	"\x03uid\x18\x02 \x01(\rR\x03uid\x12\x10\n" +
@@ -1950,7 +1998,12 @@ const file_common_proto_rawDesc = "" +
 	"\aindexed\x18\b \x01(\bR\aindexed\x12\x14\n" +
 	"\x05unset\x18\t \x01(\rR\x05unset\x12\x16\n" +
 	"\x06origin\x18\n" +
-	" \x01(\fR\x06origin\"\x9f\x03\n" +
+	" \x01(\fR\x06origin\x12\x10\n" +
+	"\x03acl\x18\v \x01(\fR\x03acl\x12\x1f\n" +
+	"\vdefault_acl\x18\f \x01(\fR\n" +
+	"defaultAcl\x12\x1d\n" +
+	"\n" +
+	"keeps_acls\x18\r \x01(\bR\tkeepsAcls\"\x9f\x03\n" +
 	"\x05Inode\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12\x12\n" +
 	"\x04type\x18\x02 \x01(\rR\x04type\x12\x14\n" +
@@ -1970,7 +2023,7 @@ const file_common_proto_rawDesc = "" +
 	"\n" +
 	"object_tag\x18\x0f \x01(\fR\tobjectTag\x12\x1d\n" +
 	"\n" +
-	"has_xattrs\x18\x10 \x01(\bR\thasXattrs\"\xf2\x01\n" +
+	"has_xattrs\x18\x10 \x01(\bR\thasXattrs\"\xe1\x02\n" +
 	"\n" +
 	"AttrChange\x12\x17\n" +
 	"\x04mode\x18\x01 \x01(\rH\x00R\x04mode\x88\x01\x01\x12\x15\n" +
@@ -1978,12 +2031,18 @@ const file_common_proto_rawDesc = "" +
 	"\x03gid\x18\x03 \x01(\rH\x02R\x03gid\x88\x01\x01\x12\x1e\n" +
 	"\batime_ns\x18\x04 \x01(\x03H\x03R\aatimeNs\x88\x01\x01\x12\x1e\n" +
 	"\bmtime_ns\x18\x05 \x01(\x03H\x04R\amtimeNs\x88\x01\x01\x12*\n" +
-	"\x06xattrs\x18\x06 \x03(\v2\x12.millrace.v1.XattrR\x06xattrsB\a\n" +
+	"\x06xattrs\x18\x06 \x03(\v2\x12.millrace.v1.XattrR\x06xattrs\x12\x15\n" +
+	"\x03acl\x18\a \x01(\fH\x05R\x03acl\x88\x01\x01\x12$\n" +
+	"\vdefault_acl\x18\b \x01(\fH\x06R\n" +
+	"defaultAcl\x88\x01\x01\x12\x18\n" +
+	"\aumasked\x18\t \x01(\rR\aumaskedB\a\n" +
 	"\x05_modeB\x06\n" +
 	"\x04_uidB\x06\n" +
 	"\x04_gidB\v\n" +
 	"\t_atime_nsB\v\n" +
-	"\t_mtime_ns\"@\n" +
+	"\t_mtime_nsB\x06\n" +
+	"\x04_aclB\x0e\n" +
+	"\f_default_acl\"@\n" +
 	"\x05Xattr\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\fR\x04name\x12\x19\n" +
 	"\x05value\x18\x02 \x01(\fH\x00R\x05value\x88\x01\x01B\b\n" +

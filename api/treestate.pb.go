@@ -2409,8 +2409,10 @@ type TreeInode struct {
 	Draft      uint64 `protobuf:"fixed64,16,opt,name=draft,proto3" json:"draft,omitempty"` // of the last commit
 	Device     uint32 `protobuf:"varint,17,opt,name=device,proto3" json:"device,omitempty"`
 	Target     []byte `protobuf:"bytes,18,opt,name=target,proto3" json:"target,omitempty"`
-	Opaque     bool   `protobuf:"varint,19,opt,name=opaque,proto3" json:"opaque,omitempty"`                     // masters do not follow this link: it may lead out of its maker's grants
-	ByTarget   bool   `protobuf:"varint,33,opt,name=by_target,json=byTarget,proto3" json:"by_target,omitempty"` // they follow this opaque link if its target is granted too; needs the feature link-origins
+	Opaque     bool   `protobuf:"varint,19,opt,name=opaque,proto3" json:"opaque,omitempty"`                          // masters do not follow this link: it may lead out of its maker's grants
+	ByTarget   bool   `protobuf:"varint,33,opt,name=by_target,json=byTarget,proto3" json:"by_target,omitempty"`      // they follow this opaque link if its target is granted too; needs the feature link-origins
+	Acl        []byte `protobuf:"bytes,34,opt,name=acl,proto3" json:"acl,omitempty"`                                 // as in Attr; needs the feature acls
+	DefaultAcl []byte `protobuf:"bytes,35,opt,name=default_acl,json=defaultAcl,proto3" json:"default_acl,omitempty"` // likewise
 	XattrBytes uint32 `protobuf:"varint,20,opt,name=xattr_bytes,json=xattrBytes,proto3" json:"xattr_bytes,omitempty"`
 	Subdirs    uint32 `protobuf:"varint,21,opt,name=subdirs,proto3" json:"subdirs,omitempty"` // of a directory
 	// It has ever had an exclusive lock of flock(2), and of fcntl(2).
@@ -2599,6 +2601,20 @@ func (x *TreeInode) GetByTarget() bool {
 		return x.ByTarget
 	}
 	return false
+}
+
+func (x *TreeInode) GetAcl() []byte {
+	if x != nil {
+		return x.Acl
+	}
+	return nil
+}
+
+func (x *TreeInode) GetDefaultAcl() []byte {
+	if x != nil {
+		return x.DefaultAcl
+	}
+	return nil
 }
 
 func (x *TreeInode) GetXattrBytes() uint32 {
@@ -3600,6 +3616,7 @@ type TreeState struct {
 	Content       uint64                 `protobuf:"varint,1,opt,name=content,proto3" json:"content,omitempty"`
 	Version       uint64                 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"`
 	Attrs         uint64                 `protobuf:"fixed64,3,opt,name=attrs,proto3" json:"attrs,omitempty"` // a hash
+	HasAcl        bool                   `protobuf:"varint,4,opt,name=has_acl,json=hasAcl,proto3" json:"has_acl,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3653,6 +3670,13 @@ func (x *TreeState) GetAttrs() uint64 {
 		return x.Attrs
 	}
 	return 0
+}
+
+func (x *TreeState) GetHasAcl() bool {
+	if x != nil {
+		return x.HasAcl
+	}
+	return false
 }
 
 // TreeBacklog describes the changes of a key that wait, by the oldest one.
@@ -5198,7 +5222,7 @@ const file_treestate_proto_rawDesc = "" +
 	"\boutdated\x18\t \x01(\bR\boutdated\x12\"\n" +
 	"\rneeds_copy_up\x18\n" +
 	" \x01(\bR\vneedsCopyUp\x12\x1a\n" +
-	"\battempts\x18\v \x03(\x04R\battempts\"\xc4\x06\n" +
+	"\battempts\x18\v \x03(\x04R\battempts\"\xf7\x06\n" +
 	"\tTreeInode\x12\x16\n" +
 	"\x06volume\x18\x01 \x01(\x04R\x06volume\x12\x12\n" +
 	"\x04mode\x18\x02 \x01(\rR\x04mode\x12\x10\n" +
@@ -5220,7 +5244,10 @@ const file_treestate_proto_rawDesc = "" +
 	"\x06device\x18\x11 \x01(\rR\x06device\x12\x16\n" +
 	"\x06target\x18\x12 \x01(\fR\x06target\x12\x16\n" +
 	"\x06opaque\x18\x13 \x01(\bR\x06opaque\x12\x1b\n" +
-	"\tby_target\x18! \x01(\bR\bbyTarget\x12\x1f\n" +
+	"\tby_target\x18! \x01(\bR\bbyTarget\x12\x10\n" +
+	"\x03acl\x18\" \x01(\fR\x03acl\x12\x1f\n" +
+	"\vdefault_acl\x18# \x01(\fR\n" +
+	"defaultAcl\x12\x1f\n" +
 	"\vxattr_bytes\x18\x14 \x01(\rR\n" +
 	"xattrBytes\x12\x18\n" +
 	"\asubdirs\x18\x15 \x01(\rR\asubdirs\x12\x18\n" +
@@ -5335,11 +5362,12 @@ const file_treestate_proto_rawDesc = "" +
 	"\x05state\x18\x04 \x01(\v2\x16.millrace.v1.TreeStateR\x05state\x12\x12\n" +
 	"\x04last\x18\x05 \x01(\x04R\x04last\x12\x16\n" +
 	"\x06writer\x18\x06 \x01(\x06R\x06writer\x12,\n" +
-	"\x04next\x18\a \x01(\v2\x18.millrace.v1.TreeBacklogR\x04next\"U\n" +
+	"\x04next\x18\a \x01(\v2\x18.millrace.v1.TreeBacklogR\x04next\"n\n" +
 	"\tTreeState\x12\x18\n" +
 	"\acontent\x18\x01 \x01(\x04R\acontent\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12\x14\n" +
-	"\x05attrs\x18\x03 \x01(\x06R\x05attrs\"w\n" +
+	"\x05attrs\x18\x03 \x01(\x06R\x05attrs\x12\x17\n" +
+	"\ahas_acl\x18\x04 \x01(\bR\x06hasAcl\"w\n" +
 	"\vTreeBacklog\x12\x14\n" +
 	"\x05order\x18\x01 \x01(\x04R\x05order\x12\x19\n" +
 	"\bsince_ns\x18\x02 \x01(\x10R\asinceNs\x12\x16\n" +

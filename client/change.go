@@ -20,6 +20,8 @@ type (
 	Attr = attr.Attr
 	// AttrChange says which attributes are to be set.
 	AttrChange = attr.Change
+	// ACL is a POSIX access control list.
+	ACL = attr.ACL
 )
 
 // RemoveOptions say what Remove may remove.
@@ -123,6 +125,9 @@ func (c *Client) Mkdir(ctx context.Context, path string, o MkdirOptions) (*Entry
 func (c *Client) SetAttr(ctx context.Context, path, ifVersion string, change AttrChange) (*Entry, error) {
 	return c.edit(ctx, "set attributes of", path, &api.EditRequest{Op: api.EditOp_EDIT_OP_SET_ATTR, IfVersion: []byte(ifVersion), Attr: wire.FromChange(change)})
 }
+
+// ParseACL reads an ACL such as "user::rw-,user:1001:r--,group::---,mask::r--,other::---".
+func ParseACL(text string) (ACL, error) { return attr.ParseACL(text) }
 
 // Xattrs returns the extended attributes that the under-store keeps. It is ErrUnsupported
 // where Entry.Attr is nil.

@@ -52,10 +52,9 @@ func (v version) with(c client.AttrChange, at time.Time) version {
 		v.mtime = packtime.StampOf(*c.MTime)
 	}
 	if a := v.attr; a != nil {
-		v.attr = &client.Attr{
-			Mode: *cmp.Or(c.Mode, &a.Mode), UID: *cmp.Or(c.UID, &a.UID), GID: *cmp.Or(c.GID, &a.GID),
-			ATime: *cmp.Or(c.ATime, &a.ATime), CTime: at, Link: a.Link, Origin: a.Origin, Inode: a.Inode, Indexed: a.Indexed, Unset: a.Unset,
-		}
+		v.attr = new(*a)
+		v.attr.UID, v.attr.GID, v.attr.ATime, v.attr.CTime = *cmp.Or(c.UID, &a.UID), *cmp.Or(c.GID, &a.GID), *cmp.Or(c.ATime, &a.ATime), at
+		v.attr.Apply(c)
 	}
 	return v
 }
@@ -72,7 +71,7 @@ func (f *fsys) fillAttr(a *gofuse.Attr, n *node, v shown) {
 	// Of a directory, one link says that the number of subdirectories is unknown.
 	*a = gofuse.Attr{
 		Ino: v.ino, Size: uint64(v.size), Blocks: uint64(v.size+statBlock-1) / statBlock,
-		Mode: f.look.mode(n.dir, v.traits), Nlink: 1, Blksize: ioSize, Owner: f.look.owner(v.attr),
+		Mode: f.look.permissions(n.dir, v.traits).StatMode(), Nlink: 1, Blksize: ioSize, Owner: f.look.owner(v.attr),
 	}
 	switch {
 	case n.dir:
@@ -108,6 +107,15 @@ func (l *look) mode(dir bool, t traits) uint32 {
 		mode |= l.writeBits
 	}
 	return mode
+}
+
+// permissions is mode with the ACLs, if the mount has them.
+func (l *look) permissions(dir bool, t traits) attr.Permissions {
+	p := attr.Permissions{Mode: l.mode(dir, t)}
+	if l.acls && t.attr != nil {
+		p.ACL, p.DefaultACL = t.attr.ACL, t.attr.DefaultACL
+	}
+	return p
 }
 
 // isPlain reports whether a mode, with its type bits, and an owner are as good as those shown for objects.

@@ -33,9 +33,9 @@ func (b *backFS) add(op string, dir *node, name string, do func(client.Name) (*c
 	return e, status
 }
 
-func (b *backFS) make(op string, dir *node, name string, by *gofuse.Caller, mode uint32, n client.NewInode) (*client.Entry, gofuse.Status) {
+func (b *backFS) make(op string, dir *node, name string, by *gofuse.Caller, mode newMode, n client.NewInode) (*client.Entry, gofuse.Status) {
 	trees := b.t.changing(by.Pid)
-	n.Type, n.Attr, n.Plain = mode&syscall.S_IFMT, firstAttrOf(by, mode), b.w.look.isPlain(mode, by.Owner)
+	n.Type, n.Attr, n.Plain = mode.kind(), mode.attr(by.Owner), b.w.look.isPlain(mode.masked(), by.Owner)
 	n.Attr.Origin = b.w.links.origin(by.Pid, n.Target)
 	return b.add(op, dir, name, func(at client.Name) (e *client.Entry, err error) {
 		if n.Type != typeDir {
@@ -68,7 +68,7 @@ func (b *backFS) Create(cancel <-chan struct{}, in *gofuse.CreateIn, name string
 		return b.fileSystem.Create(cancel, in, name, out)
 	}
 	create := func(open bool) (*client.Entry, gofuse.Status) {
-		return b.make("create", dir, name, &in.Caller, typeFile|in.Mode, client.NewInode{Open: open})
+		return b.make("create", dir, name, &in.Caller, newMode{typeFile | in.Mode, in.Umask}, client.NewInode{Open: open})
 	}
 	return b.t.create(in, name, out, create, func() (*client.Entry, error) {
 		defer b.w.lockPath(pathlock.Change, target{dir, name}).Unlock()
@@ -81,7 +81,7 @@ func (b *backFS) Mknod(cancel <-chan struct{}, in *gofuse.MknodIn, name string, 
 	if dir == nil {
 		return b.fileSystem.Mknod(cancel, in, name, out)
 	}
-	e, status := b.make("mknod", dir, name, &in.Caller, in.Mode, client.NewInode{Device: in.Rdev})
+	e, status := b.make("mknod", dir, name, &in.Caller, newMode{in.Mode, in.Umask}, client.NewInode{Device: in.Rdev})
 	return b.made(out, e, status)
 }
 
@@ -90,7 +90,7 @@ func (b *backFS) Mkdir(cancel <-chan struct{}, in *gofuse.MkdirIn, name string, 
 	if dir == nil {
 		return b.fileSystem.Mkdir(cancel, in, name, out)
 	}
-	e, status := b.make("mkdir", dir, name, &in.Caller, typeDir|in.Mode, client.NewInode{})
+	e, status := b.make("mkdir", dir, name, &in.Caller, newMode{typeDir | in.Mode, in.Umask}, client.NewInode{})
 	return b.made(out, e, status)
 }
 
@@ -99,7 +99,7 @@ func (b *backFS) Symlink(cancel <-chan struct{}, in *gofuse.InHeader, to, name s
 	if dir == nil {
 		return b.fileSystem.Symlink(cancel, in, to, name, out)
 	}
-	e, status := b.make("symlink", dir, name, &in.Caller, typeLink|0o777, client.NewInode{Target: to})
+	e, status := b.make("symlink", dir, name, &in.Caller, newMode{mode: typeLink | 0o777}, client.NewInode{Target: to})
 	return b.made(out, e, status)
 }
 

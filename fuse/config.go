@@ -43,6 +43,10 @@ type Config struct {
 	// DirMode is the mode of all directories, octal. With 0755 the owner of a
 	// copied tree can delete it. Empty: 0555 without the umask.
 	DirMode string `toml:"dir_mode"`
+	// NoACL turns POSIX ACLs off, as FileMode and DirMode do. A file that has
+	// one then shows a mode that grants nobody more. This saves one request of
+	// the kernel for each file that is used by another user than its owner.
+	NoACL bool `toml:"noacl"`
 	// NoExec keeps programs in the mount from being started, whatever their
 	// modes say.
 	NoExec bool `toml:"noexec"`
@@ -202,7 +206,7 @@ func ParseOptions(c Config, options string) (Config, error) {
 func (c *Config) apply(option string) error {
 	name, value, hasValue := strings.Cut(option, "=")
 	switch name {
-	case "allow_other", "exec", "noexec", "nonempty", "no_open", "list_xattrs", "ro", "rw", "default_permissions":
+	case "acl", "noacl", "allow_other", "exec", "noexec", "nonempty", "no_open", "list_xattrs", "ro", "rw", "default_permissions":
 		if hasValue {
 			return fmt.Errorf("mount option %s takes no value", name)
 		}
@@ -229,6 +233,8 @@ func (c *Config) setFlag(name string) {
 		c.AllowOther = true
 	case "exec", "noexec":
 		c.NoExec = name == "noexec"
+	case "acl", "noacl":
+		c.NoACL = name == "noacl"
 	case "list_xattrs":
 		c.ListXattrs = true
 	case "nonempty":
@@ -294,6 +300,7 @@ type look struct {
 	// Which of them the configuration sets. They hide what an under-store keeps.
 	uidSet, gidSet, fileModeSet, dirModeSet bool
 	writes                                  bool // the mount is not read-only
+	acls                                    bool // the kernel enforces them
 }
 
 func (c *Config) look() (look, error) {

@@ -56,6 +56,8 @@ type fsys struct {
 	// listedNodes is how many nodes there may be for listings to make more.
 	listedNodes int
 	listXattrs  bool
+	// extendedSetXattr says that the kernel sends SetXAttrFlags.
+	extendedSetXattr bool
 
 	pass    *passthrough
 	backer  func(*gofuse.Server) backer
@@ -111,6 +113,7 @@ func newFsys(cfg *Config, l look, root *client.Entry, c Client, req *requests, m
 // Init implements gofuse.RawFileSystem.
 func (f *fsys) Init(s *gofuse.Server) {
 	f.pass.begin(f.backer(s), s.KernelSettings().Flags64()&gofuse.CAP_PASSTHROUGH != 0)
+	f.extendedSetXattr = s.KernelSettings().Flags64()&gofuse.CAP_SETXATTR_EXT != 0
 }
 
 func (f *fsys) String() string { return "millrace" }

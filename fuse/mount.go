@@ -115,6 +115,7 @@ func (m *Mount) run(ctx context.Context) error {
 		return err
 	}
 	locks := m.forwardedLocks(ctx, root, changer != nil)
+	m.look.acls = m.hasACLs(ctx, root, changer != nil)
 
 	// Requests live as long as the mount, which is a little longer than ctx.
 	serving, stop := context.WithCancel(context.WithoutCancel(ctx))
@@ -126,6 +127,9 @@ func (m *Mount) run(ctx context.Context) error {
 	answers, pathOf := m.layers(fs, changer, root), fs.table.pathOf
 	if fs.trees != nil {
 		pathOf = fs.trees.pathOf
+	}
+	if m.look.acls {
+		answers = &aclFS{answers, fs}
 	}
 	if locks != 0 {
 		answers = &lockFS{answers, fs}
@@ -209,11 +213,12 @@ func (m *Mount) layers(fs *fsys, changer Changer, root *client.Entry) fileSystem
 	return &backFS{fs.trees, w, fs.trees}
 }
 
-// fileSystem answers the kernel: fsys, and in front of it writable, treeFS, backFS and lockFS.
+// fileSystem answers the kernel: fsys, and in front of it writable, treeFS, backFS, aclFS and lockFS.
 type fileSystem interface {
 	gofuse.RawFileSystem
 	joinLocks(o *openFile) (*locktable.File, error)
 	moveToNewest(o *openFile, flock bool) gofuse.Status
+	setACL(in *gofuse.InHeader, c client.AttrChange) gofuse.Status
 	end()
 }
 
@@ -241,6 +246,20 @@ func (m *Mount) showsWritable(ctx context.Context, c Changer, root *client.Entry
 	return slices.ContainsFunc(stores, func(s client.UFSMount) bool {
 		return (s.Options["write"] == "through" || s.Options["write"] == "back") && (nspath.Within(s.Path, m.root) || nspath.Within(m.root, s.Path))
 	}), err
+}
+
+// hasACLs reports whether the kernel is to enforce them. It then asks for that of each file, so a mount
+// of read-only buckets goes without.
+func (m *Mount) hasACLs(ctx context.Context, root *client.Entry, writes bool) bool {
+	switch c, ok := m.client.(Changer); {
+	case !ok || m.cfg.NoACL || m.look.fileModeSet || m.look.dirModeSet:
+		return false
+	case writes || root.Inode() != nil:
+		return true
+	default:
+		writable, err := m.showsWritable(ctx, c, root)
+		return writable || err != nil
+	}
 }
 
 // forwardedLocks returns the kinds of locks that the kernel is to ask the mount for, as capabilities.
@@ -315,13 +334,16 @@ func (m *Mount) mount(ctx context.Context, fs gofuse.RawFileSystem, point string
 		MaxBackground:        m.cfg.MaxBackground,
 		MaxWrite:             maxRequest,
 		MaxReadAhead:         int(m.cfg.ReadAhead),
-		IgnoreSecurityLabels: true,
+		IgnoreSecurityLabels: !m.look.acls,
 		// Without the second, NFS could export the mount, until the kernel forgets
 		// the first name: what it keeps of a file is a node ID.
 		ExtraCapabilities: gofuse.CAP_DIRECT_IO_ALLOW_MMAP | gofuse.CAP_NO_EXPORT_SUPPORT | locks,
 		DirectMountStrict: root,
 		DirectMountFlags:  unix.MS_NOSUID | unix.MS_NODEV,
 		Logger:            slog.NewLogLogger(m.log.Handler(), slog.LevelWarn),
+	}
+	if m.look.acls {
+		options.ExtraCapabilities |= gofuse.CAP_POSIX_ACL | gofuse.CAP_DONT_MASK | gofuse.CAP_SETXATTR_EXT
 	}
 	switch {
 	case writes:

@@ -35,24 +35,21 @@ func (w *writable) newName(dir uint64, name string) (target, gofuse.Status) {
 }
 
 // firstAttr returns the attributes of what a user makes in a directory; none if the
-// under-store keeps none. mode has the type bits.
-func (w *writable) firstAttr(dir *node, user gofuse.Owner, mode uint32) client.AttrChange {
+// under-store keeps none.
+func (w *writable) firstAttr(dir *node, user gofuse.Owner, mode newMode) client.AttrChange {
 	v, _ := w.table.state(dir)
 	if !v.attr.IsKept() {
 		return client.AttrChange{}
 	}
-	kind, bits := mode&syscall.S_IFMT, mode&permissionBits
 	if v.attr.Mode&syscall.S_ISGID != 0 {
-		user.Gid = v.attr.GID
-		if kind == typeDir {
-			bits |= syscall.S_ISGID
+		if user.Gid = v.attr.GID; mode.kind() == typeDir {
+			mode.mode |= syscall.S_ISGID
 		}
 	}
-	c := client.AttrChange{UID: &user.Uid, GID: &user.Gid}
-	if kind != typeLink {
-		c.Mode = &bits
+	if mode.kind() == typeLink {
+		return client.AttrChange{UID: &user.Uid, GID: &user.Gid}
 	}
-	return c
+	return mode.attr(user).Inherit(v.attr.DefaultACL, mode.kind() == typeDir)
 }
 
 // vacate ends what a name stood for until now. Its directory shows the time of that
@@ -87,7 +84,7 @@ func (w *writable) Mkdir(_ <-chan struct{}, in *gofuse.MkdirIn, name string, out
 	lock := w.lockPath(pathlock.Change, at)
 	defer lock.Unlock()
 	err := w.entries.Creating(lock.Path, func() error {
-		e, err := w.changer.Mkdir(w.req.life, lock.Path, client.MkdirOptions{Attr: w.firstAttr(at.node, in.Owner, typeDir|in.Mode)})
+		e, err := w.changer.Mkdir(w.req.life, lock.Path, client.MkdirOptions{Attr: w.firstAttr(at.node, in.Owner, newMode{typeDir | in.Mode, in.Umask})})
 		if err == nil {
 			w.made(at, e, out)
 		}
@@ -106,7 +103,7 @@ func (w *writable) Symlink(_ <-chan struct{}, in *gofuse.InHeader, to, name stri
 	}
 	lock := w.lockPath(pathlock.Change, at)
 	defer lock.Unlock()
-	first := w.firstAttr(at.node, in.Owner, typeLink)
+	first := w.firstAttr(at.node, in.Owner, newMode{mode: typeLink})
 	first.Origin = w.links.origin(in.Pid, to)
 	e, err := w.changer.Symlink(w.req.life, lock.Path, to, first)
 	if err != nil {

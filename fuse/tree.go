@@ -53,6 +53,9 @@ func newTreeFS(paths fileSystem, f *fsys, trees *client.Trees, root *client.Entr
 	t := &treeFS{fileSystem: paths, fs: f, trees: trees, nodes: newTreeNodes(root)}
 	t.writing, t.stopWriting = context.WithCancel(context.WithoutCancel(f.req.life))
 	t.changed.Store(new(time.Time))
+	if t.nodes.root != nil {
+		t.showPermissions(t.nodes.root, root)
+	}
 	f.dentries.recheckFiles = t.recheckFiles
 	t.committed, _ = lru.New[uint64, *client.Entry](maxCommitted) // fails for a size below one only
 	return t
@@ -181,7 +184,7 @@ func (t *treeFS) fillAttr(a *gofuse.Attr, n *treeNode, e *client.Entry) {
 	inode := v.Inode()
 	*a = gofuse.Attr{
 		Ino: t.number(n), Size: uint64(v.Size), Blocks: uint64(v.bytes+statBlock-1) / statBlock, Blksize: ioSize,
-		Mode: inode.Type | t.fs.look.mode(v.Dir, traitsOf(&v.Entry))&permissionBits, Nlink: inode.Links, Rdev: inode.Device, Owner: t.fs.look.owner(v.Attr),
+		Mode: inode.Type | t.showPermissions(n, &v.Entry), Nlink: inode.Links, Rdev: inode.Device, Owner: t.fs.look.owner(v.Attr),
 	}
 	switch {
 	case v.Dir:

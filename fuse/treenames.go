@@ -43,15 +43,22 @@ func (t *treeFS) moved(e *client.Entry) {
 	}
 }
 
-func firstAttrOf(by *gofuse.Caller, mode uint32) client.AttrChange {
-	return client.AttrChange{Mode: new(mode & permissionBits), UID: &by.Uid, GID: &by.Gid}
+// newMode is what a program asks for when it makes something. In a mount with ACLs the kernel has not
+// applied the umask.
+type newMode struct{ mode, umask uint32 }
+
+func (m newMode) kind() uint32   { return m.mode & syscall.S_IFMT }
+func (m newMode) masked() uint32 { return m.mode &^ m.umask }
+
+func (m newMode) attr(by gofuse.Owner) client.AttrChange {
+	return client.AttrChange{Mode: new(m.masked() & permissionBits), Umasked: m.mode & m.umask, UID: &by.Uid, GID: &by.Gid}
 }
 
-func (t *treeFS) make(dir *treeNode, name string, by *gofuse.Caller, mode uint32, n client.NewInode) (*client.Entry, error) {
+func (t *treeFS) make(dir *treeNode, name string, by *gofuse.Caller, mode newMode, n client.NewInode) (*client.Entry, error) {
 	if err := t.checkDir(by.Pid, dir, name); err != nil {
 		return nil, err
 	}
-	n.Type, n.Attr = mode&syscall.S_IFMT, firstAttrOf(by, mode)
+	n.Type, n.Attr = mode.kind(), mode.attr(by.Owner)
 	n.Attr.Origin = t.fs.links.origin(by.Pid, n.Target)
 	e, err := t.changing(by.Pid).Make(t.fs.req.life, dir.child(name), n)
 	t.did(e, dir)
@@ -70,7 +77,7 @@ func (t *treeFS) Mknod(cancel <-chan struct{}, in *gofuse.MknodIn, name string, 
 	if dir == nil {
 		return t.fileSystem.Mknod(cancel, in, name, out)
 	}
-	e, err := t.make(dir, name, &in.Caller, in.Mode, client.NewInode{Device: in.Rdev})
+	e, err := t.make(dir, name, &in.Caller, newMode{in.Mode, in.Umask}, client.NewInode{Device: in.Rdev})
 	return t.made("mknod", dir, e, err, out)
 }
 
@@ -79,7 +86,7 @@ func (t *treeFS) Mkdir(cancel <-chan struct{}, in *gofuse.MkdirIn, name string, 
 	if dir == nil {
 		return t.fileSystem.Mkdir(cancel, in, name, out)
 	}
-	e, err := t.make(dir, name, &in.Caller, typeDir|in.Mode, client.NewInode{})
+	e, err := t.make(dir, name, &in.Caller, newMode{typeDir | in.Mode, in.Umask}, client.NewInode{})
 	return t.made("mkdir", dir, e, err, out)
 }
 
@@ -88,7 +95,7 @@ func (t *treeFS) Symlink(cancel <-chan struct{}, in *gofuse.InHeader, target, na
 	if dir == nil {
 		return t.fileSystem.Symlink(cancel, in, target, name, out)
 	}
-	e, err := t.make(dir, name, &in.Caller, typeLink|0o777, client.NewInode{Target: target})
+	e, err := t.make(dir, name, &in.Caller, newMode{mode: typeLink | 0o777}, client.NewInode{Target: target})
 	return t.made("symlink", dir, e, err, out)
 }
 

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"millrace/client"
+	"millrace/internal/attr"
 )
 
 // treeBit is set in the IDs of the nodes of trees, unless one is the root of the mount.
@@ -41,6 +42,10 @@ type treeNode struct {
 	told      uint64    // the version whose size the kernel was told last
 	retold    bool      // it was told another one before, and may not have taken the later answer
 	paged     uint64    // the version that the kernel's pages are of; 0: of none
+
+	// The permissions that the kernel was told last, the inode's ctime with them, and when that was.
+	shown               attr.Permissions
+	shownCTime, shownAt time.Time
 }
 
 // unsaved is how a file looks with what is not committed.

@@ -9,6 +9,7 @@ import (
 	gofuse "github.com/hanwen/go-fuse/v2/fuse"
 
 	"millrace/client"
+	"millrace/internal/access"
 	"millrace/internal/errs"
 )
 
@@ -77,7 +78,7 @@ func (t *treeFS) Create(cancel <-chan struct{}, in *gofuse.CreateIn, name string
 		return t.fileSystem.Create(cancel, in, name, out)
 	}
 	create := func(bool) (*client.Entry, gofuse.Status) {
-		e, err := t.make(dir, name, &in.Caller, typeFile|in.Mode, client.NewInode{})
+		e, err := t.make(dir, name, &in.Caller, newMode{typeFile | in.Mode, in.Umask}, client.NewInode{})
 		return e, t.status("create", dir, err)
 	}
 	return t.create(in, name, out, create, func() (*client.Entry, error) {
@@ -129,13 +130,9 @@ func (t *treeFS) openable(find func() (*client.Entry, error), user gofuse.Owner)
 	if err != nil || e == nil || e.Inode().Type != typeFile {
 		return nil, errs.E(errs.Busy, "", "", err).WithHint("others keep making and removing it")
 	}
-	mode, owner := t.fs.look.mode(false, traitsOf(e)), t.fs.look.owner(e.Attr)
-	if user.Uid == owner.Uid {
-		mode >>= 6
-	} else if user.Gid == owner.Gid {
-		mode >>= 3
-	}
-	if user.Uid != 0 && mode&0o6 != 0o6 {
+	p, owner := t.fs.look.permissions(false, traitsOf(e)), t.fs.look.owner(e.Attr)
+	file := &client.Attr{Mode: p.Mode, ACL: p.ACL, UID: owner.Uid, GID: owner.Gid}
+	if user.Uid != 0 && !access.NewAccount(user.Uid, func() []uint32 { return []uint32{user.Gid} }).Permits(file, access.MayRead|access.MayWrite) {
 		return nil, errs.Permission
 	}
 	return e, nil

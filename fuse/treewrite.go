@@ -125,7 +125,7 @@ func (t *treeFS) truncate(n *treeNode, size int64, author uint64) (err error) {
 
 // dropPrivileges clears the bits that a write by an unprivileged user clears.
 func (t *treeFS) dropPrivileges(n *treeNode) {
-	mode := n.known().Attr.Mode
+	mode := n.known().Attr.Permissions().StatMode()
 	plain := mode &^ syscall.S_ISUID
 	if mode&syscall.S_IXGRP != 0 {
 		plain &^= syscall.S_ISGID
@@ -133,6 +133,7 @@ func (t *treeFS) dropPrivileges(n *treeNode) {
 	if plain != mode {
 		e, _ := t.trees.SetAttr(t.writing, n.mount, n.inode, client.AttrChange{Mode: &plain}, client.XattrsAny) // without a leader, the commit fails too
 		t.did(e)
+		t.showPermissions(n, n.known())
 		t.dropAttr(n)
 	}
 }

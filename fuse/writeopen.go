@@ -194,7 +194,7 @@ func (w *writable) Create(_ <-chan struct{}, in *gofuse.CreateIn, name string, o
 		return status
 	}
 	defer w.lockPath(pathlock.Change, at).Unlock()
-	d, status := w.create(at, in.Flags, w.firstAttr(at.node, in.Owner, typeFile|in.Mode))
+	d, status := w.create(at, in.Flags, w.firstAttr(at.node, in.Owner, newMode{typeFile | in.Mode, in.Umask}))
 	if status != gofuse.OK {
 		return status
 	}
@@ -228,7 +228,8 @@ func (w *writable) create(at target, flags uint32, attr client.AttrChange) (*dra
 	dir, _ := w.table.state(at.node)
 	e := &client.Entry{Path: p, Writable: true, StrictAttr: dir.strict}
 	if !attr.IsZero() {
-		e.Attr = &client.Attr{Mode: *attr.Mode, UID: *attr.UID, GID: *attr.GID, ATime: time.Now()}
+		e.Attr = &client.Attr{UID: *attr.UID, GID: *attr.GID, ATime: time.Now(), KeepsACLs: dir.attr != nil && dir.attr.KeepsACLs}
+		e.Attr.Apply(attr)
 	}
 	d := newDraft(writer, versionOf(e), newNumber())
 	d.holds.Store(1)
@@ -249,7 +250,7 @@ func (w *writable) Mknod(_ <-chan struct{}, in *gofuse.MknodIn, name string, out
 		return w.unsupported("mknod", at.path(), "the mount has no devices, pipes or sockets", gofuse.EPERM)
 	}
 	defer w.lockPath(pathlock.Change, at).Unlock()
-	d, status := w.create(at, syscall.O_EXCL, w.firstAttr(at.node, in.Owner, in.Mode))
+	d, status := w.create(at, syscall.O_EXCL, w.firstAttr(at.node, in.Owner, newMode{in.Mode, in.Umask}))
 	if status != gofuse.OK {
 		return status
 	}

@@ -28,7 +28,7 @@ const (
 	XattrHeader = "user.millrace.header."
 )
 
-// How the names of extended attributes begin. Those of users alone are kept: the others
+// How the names of extended attributes begin. Beside ACLs, those of users alone are kept: the others
 // are asked for by the kernel and by ls all the time, and would grant rights.
 const (
 	userXattrs = "user."

@@ -16,6 +16,7 @@ func FromAttr(a *attr.Attr) *api.Attr {
 	}
 	m := &api.Attr{Mode: a.Mode, Uid: a.UID, Gid: a.GID, AtimeNs: FromTime(a.ATime), CtimeNs: FromTime(a.CTime), Link: []byte(a.Link)}
 	m.Indexed, m.Unset, m.Origin = a.Indexed, uint32(a.Unset), []byte(a.Origin)
+	m.Acl, m.DefaultAcl, m.KeepsAcls = []byte(a.ACL), []byte(a.DefaultACL), a.KeepsACLs
 	if i := a.Inode; i != nil {
 		m.Inode = &api.Inode{
 			Number: i.Number, Type: i.Type, Links: i.Links, Device: i.Device, Bytes: i.Bytes,
@@ -35,6 +36,7 @@ func ToAttr(m *api.Attr) *attr.Attr {
 		Mode: m.GetMode(), UID: m.GetUid(), GID: m.GetGid(),
 		ATime: ToTime(m.GetAtimeNs()), CTime: ToTime(m.GetCtimeNs()), Link: string(m.GetLink()),
 		Indexed: m.GetIndexed(), Unset: attr.Unset(m.GetUnset()), Origin: attr.Origin(m.GetOrigin()),
+		ACL: attr.ACL(m.GetAcl()), DefaultACL: attr.ACL(m.GetDefaultAcl()), KeepsACLs: m.GetKeepsAcls(),
 	}
 	if i := m.GetInode(); i != nil {
 		a.Inode = &attr.Inode{
@@ -65,7 +67,7 @@ func ToTime(ns int64) time.Time {
 
 // FromChange returns the message of c.
 func FromChange(c attr.Change) *api.AttrChange {
-	m := &api.AttrChange{Mode: c.Mode, Uid: c.UID, Gid: c.GID}
+	m := &api.AttrChange{Mode: c.Mode, Uid: c.UID, Gid: c.GID, Acl: fromACL(c.ACL), DefaultAcl: fromACL(c.DefaultACL), Umasked: c.Umasked}
 	if c.ATime != nil {
 		m.AtimeNs = new(c.ATime.UnixNano())
 	}
@@ -83,7 +85,7 @@ func ToChange(m *api.AttrChange) attr.Change {
 	if m == nil {
 		return attr.Change{}
 	}
-	c := attr.Change{Mode: m.Mode, UID: m.Uid, GID: m.Gid}
+	c := attr.Change{Mode: m.Mode, UID: m.Uid, GID: m.Gid, ACL: toACL(m.GetAcl()), DefaultACL: toACL(m.GetDefaultAcl()), Umasked: m.GetUmasked()}
 	if m.AtimeNs != nil {
 		c.ATime = new(time.Unix(0, m.GetAtimeNs()))
 	}
@@ -97,4 +99,18 @@ func ToChange(m *api.AttrChange) attr.Change {
 		c.Xattrs[string(x.GetName())] = x.GetValue()
 	}
 	return c
+}
+
+func fromACL(l *attr.ACL) []byte {
+	if l == nil {
+		return nil
+	}
+	return append([]byte{}, *l...)
+}
+
+func toACL(b []byte) *attr.ACL {
+	if b == nil {
+		return nil
+	}
+	return new(attr.ACL(b))
 }

@@ -138,6 +138,9 @@ func (c *change) symlink(ctx context.Context, there ufs.Info) (plan, error) {
 }
 
 func (c *change) setAttr(ctx context.Context, what ufs.Info) (plan, error) {
+	if c.Attr.HasACL() && what.Attr != nil && !what.Attr.KeepsACLs {
+		return plan{}, errs.Errorf(errs.Unsupported, "this under-store keeps no ACLs")
+	}
 	if c.Found != nil {
 		after := *c.Found
 		if t := c.Attr.MTime; t != nil {
@@ -162,8 +165,8 @@ func (c *change) ignoreAttr(ctx context.Context) (plan, error) {
 	}
 	switch err = cmp.Or(err, c.appliesTo(f.Info)); {
 	case err != nil:
-	case len(c.Attr.Xattrs) > 0:
-		err = errs.Errorf(errs.Unsupported, "this under-store keeps no extended attributes")
+	case len(c.Attr.Xattrs) > 0 || c.Attr.HasACL():
+		err = errs.Errorf(errs.Unsupported, "this under-store keeps no extended attributes or ACLs")
 	case !c.Attr.IsZero() && namespace.StrictAttr(c.at.Mount):
 		err = errs.Errorf(errs.Unsupported, "this under-store keeps no modes, owners or times, and has attributes=strict")
 	}

@@ -98,11 +98,14 @@ func (l *linkWalk) describe(ctx context.Context, p string, info *ufs.Info) error
 	if line == nil {
 		return err
 	}
-	a := &attr.Attr{Mode: 0o644, Link: string(line.Link), Indexed: true}
+	a := &attr.Attr{Mode: 0o644, Link: string(line.Link), Indexed: true, KeepsACLs: true}
 	if info.Attr = a; info.Type == ufs.Dir {
 		a.Mode = 0o755
 	}
 	a.SetKnown(line.Mode, line.UID, line.GID)
+	if line.ACL != "" || line.DefaultACL != "" {
+		a.Apply(line.Attr())
+	}
 	if line.MTime != nil {
 		info.MTime = time.Unix(0, *line.MTime)
 	}

@@ -18,14 +18,14 @@ import (
 const (
 	metaEntryCost   = 256
 	metaListingCost = 112 // for each child of a listing
-	metaAttrCost    = 112
+	metaAttrCost    = 144
 )
 
 func attrCost(i *ufs.Info) int {
 	if i.Attr == nil {
 		return 0
 	}
-	return metaAttrCost + len(i.Attr.Link)
+	return metaAttrCost + len(i.Attr.Link) + len(i.Attr.ACL) + len(i.Attr.DefaultACL)
 }
 
 // mountVersion names an under-store mount as it was since its last change, so

@@ -106,12 +106,13 @@ func (c *change) adopt(a *api.TreeAdopt) error {
 	return nil
 }
 
-// imply makes a directory that needs no upload of its own, unless its delete has to be taken back
-// or it becomes empty; see noteLeft.
+// imply makes a directory that needs no upload of its own, unless it inherits an ACL, its delete has
+// to be taken back, or it becomes empty; see noteLeft.
 func (c *change) imply(at place, k *Key) {
 	n := c.newInode(at, syscall.S_IFDIR)
-	n.Own = true
-	if c.saveInode(n); k.IsPending() {
+	c.check(c.saveWith(n, at.dir.inherited(syscall.S_IFDIR, nil)))
+	n.Own, n.Plain = true, !n.HasACL()
+	if c.saveInode(n); k.IsPending() || n.HasACL() {
 		c.touchKey(k, n, &api.TreeBacklog{Closed: true})
 		return
 	}

@@ -12,6 +12,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"millrace/api"
+	"millrace/api/wire"
 	"millrace/internal/attr"
 	"millrace/ufs"
 )
@@ -50,7 +51,7 @@ func (t *Tx) StateOf(n Inode) *api.TreeState {
 	if !n.Exists() {
 		return nil
 	}
-	state, b := &api.TreeState{}, make([]byte, 0, 64)
+	state, b := &api.TreeState{HasAcl: n.HasACL()}, make([]byte, 0, 64)
 	for _, v := range []uint32{n.GetMode(), n.GetUid(), n.GetGid(), n.GetUnset()} {
 		b = binary.BigEndian.AppendUint32(b, v)
 	}
@@ -63,6 +64,9 @@ func (t *Tx) StateOf(n Inode) *api.TreeState {
 			b = append(binary.BigEndian.AppendUint32(append(b, name+"\x00"...), uint32(len(all[name]))), all[name]...)
 		}
 	}
+	if n.HasACL() {
+		b = slices.Concat(b, n.GetAcl(), []byte{0}, n.GetDefaultAcl())
+	}
 	state.Attrs = xxhash.Sum64(b)
 	return state
 }
@@ -72,6 +76,9 @@ func setBy(a *api.AttrChange) (set attr.Unset) {
 		if value != nil {
 			set |= 1 << i
 		}
+	}
+	if len(a.GetAcl())+len(a.GetDefaultAcl()) > 0 {
+		set |= attr.UnsetMode
 	}
 	return set
 }
@@ -83,7 +90,7 @@ func (n Inode) isChangedBy(a *api.AttrChange, nowNs int64) bool {
 	}
 	differs := func(to *uint32, from uint32) bool { return to != nil && *to != from }
 	return attr.Unset(n.GetUnset())&setBy(a) != 0 || len(a.GetXattrs()) > 0 ||
-		differs(a.Mode, n.GetMode()&permissionBits) || differs(a.Uid, n.GetUid()) || differs(a.Gid, n.GetGid()) ||
+		n.permissions().With(wire.ToChange(a)) != n.permissions() || differs(a.Uid, n.GetUid()) || differs(a.Gid, n.GetGid()) ||
 		a.MtimeNs != nil && time.Unix(0, nowNs).Sub(time.Unix(0, a.GetMtimeNs())).Abs() > setTime
 }
 
@@ -92,7 +99,7 @@ func (c *change) noteMade(n Inode, at place, op *api.TreeMake) {
 		return
 	}
 	n.Own = n.IsDir()
-	n.Plain = (n.IsDir() || n.Type() == syscall.S_IFREG) && (op.GetPlain() || proto.Size(op.GetAttr()) == 0)
+	n.Plain = (n.IsDir() || n.Type() == syscall.S_IFREG) && (op.GetPlain() || proto.Size(op.GetAttr()) == 0) && len(at.dir.GetDefaultAcl()) == 0
 	c.saveInode(n)
 	k := c.key(KeyName(at.path, n))
 	for _, b := range []*api.TreeBacklog{k.GetPending(), k.GetNext(), k.GetPinned().GetNext()} {

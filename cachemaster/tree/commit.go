@@ -89,6 +89,7 @@ func (c *change) fileToCommit(op *api.TreeCommit) (n Inode, found string, err er
 			} else if err := c.CheckWritable(at.dir); err != nil {
 				return n, "", err
 			}
+			op.Attr = at.dir.inherited(syscall.S_IFREG, op.GetAttr())
 			return c.newInode(at, syscall.S_IFREG), "", nil
 		}
 		n = at.there

@@ -11,12 +11,12 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"millrace/api"
+	"millrace/api/wire"
 	"millrace/internal/attr"
 	"millrace/internal/errs"
 )
 
 const (
-	permissionBits = 0o7777
 	// maxXattrBytes bounds the names and values of one inode's extended attributes together.
 	maxXattrBytes = 128 << 10
 	maxXattrName  = 255
@@ -52,6 +52,7 @@ func (n Inode) Attr() *attr.Attr {
 	return &attr.Attr{
 		Mode: n.GetMode() &^ syscall.S_IFMT, UID: n.GetUid(), GID: n.GetGid(), Link: string(n.GetTarget()), Trust: n.Trust(),
 		ATime: time.Unix(0, n.GetAtimeNs()), CTime: time.Unix(0, n.GetCtimeNs()),
+		ACL: attr.ACL(n.GetAcl()), DefaultACL: attr.ACL(n.GetDefaultAcl()), KeepsACLs: true,
 		Inode: &attr.Inode{
 			Number: n.ID, Type: n.Type(), Links: n.HardLinks(), Device: n.GetDevice(), Bytes: n.GetBytes(),
 			Content: n.GetContent(), Version: n.GetVersion(), Since: n.GetSince(), Flocked: n.GetFlocked(), RangeLocked: n.GetRangeLocked(),
@@ -168,8 +169,11 @@ func (c *change) inodeToSet(op *api.TreeSetAttr) (Inode, error) {
 // saveWith saves an inode that has changed now, with other attributes.
 func (c *change) saveWith(n Inode, a *api.AttrChange) error {
 	if n.CtimeNs = c.now; a != nil {
-		n.Mode = n.Type() | *cmp.Or(a.Mode, &n.Mode)&permissionBits
-		n.Uid, n.Gid = *cmp.Or(a.Uid, &n.Uid), *cmp.Or(a.Gid, &n.Gid)
+		change := wire.ToChange(a)
+		if err := change.CheckACLs(n.Type()); err != nil {
+			return err
+		}
+		n.Apply(change)
 		n.Untimed = n.GetUntimed() && a.MtimeNs == nil
 		n.Unset &^= uint32(setBy(a))
 		n.AtimeNs, n.MtimeNs = *cmp.Or(a.AtimeNs, &n.AtimeNs), *cmp.Or(a.MtimeNs, &n.MtimeNs)

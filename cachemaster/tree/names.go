@@ -152,7 +152,7 @@ func (c *change) make(op *api.TreeMake) (Inode, error) {
 	}
 	n := c.newInode(at, op.GetType())
 	n.Device, n.Target, n.Opaque, n.ByTarget = op.GetDevice(), op.GetTarget(), op.GetOpaque(), op.GetByTarget()
-	if err := c.saveWith(n, op.GetAttr()); err != nil {
+	if err := c.saveWith(n, at.dir.inherited(op.GetType(), op.GetAttr())); err != nil {
 		return n, err
 	}
 	if at.dir.GetMode()&syscall.S_ISGID != 0 {

@@ -109,6 +109,9 @@ func (a *attempt) prepare(t *tree.Tx) error {
 		Volume: a.id, Id: idOf(a.mount, k.GetAttempt()), Over: k.Object(),
 		Type: cmp.Or(n.Type(), syscall.S_IFREG), Remove: !n.Exists(), Target: n.GetTarget(), Attr: attrOf(a.mount, n, xattrs),
 	}
+	if n.Exists() && mayPassOnACL(t, a.mount, k) {
+		addACLs(r.GetAttr(), n)
+	}
 	if reader := t.Reader(k); reader.Exists() && reader.ID != n.ID {
 		version, _ := a.Trees.Locate(t, a.mount, reader)
 		r.CopyUp = &api.CopyUp{Inode: reader.ID, Version: version}
@@ -143,6 +146,25 @@ func (a *attempt) addBytes(t *tree.Tx, r *api.UploadRequest, n tree.Inode) error
 	return nil
 }
 
+// mayPassOnACL reports whether a file system may give an upload the ACL of the old file or of a
+// directory, whose own upload can come later. One that the tree has never seen is left alone.
+func mayPassOnACL(t *tree.Tx, m fsm.Mount, k *tree.Key) bool {
+	if !namespace.IsFileSystem(m) {
+		return false
+	}
+	for dir, _ := ufs.Split(k.Path()); dir != ""; dir, _ = ufs.Split(dir) {
+		if above := t.Key(m.ID, dir+"/"); above.GetStored().GetHasAcl() || above.IsPending() && t.InodeOf(above).HasACL() {
+			return true
+		}
+	}
+	return k.GetStored().GetHasAcl()
+}
+
+// addACLs has c set those of n, and remove others.
+func addACLs(c *api.AttrChange, n tree.Inode) {
+	c.Acl, c.DefaultAcl = append([]byte{}, n.GetAcl()...), append([]byte{}, n.GetDefaultAcl()...)
+}
+
 // attrOf returns the attributes for the object of an inode. An object store gets none of a plain one.
 func attrOf(m fsm.Mount, n tree.Inode, xattrs []*api.Xattr) *api.AttrChange {
 	if !n.Exists() {
@@ -157,6 +179,9 @@ func attrOf(m fsm.Mount, n tree.Inode, xattrs []*api.Xattr) *api.AttrChange {
 	c := &api.AttrChange{
 		Mode: ifSet(attr.UnsetMode, n.GetMode()&^syscall.S_IFMT), Uid: ifSet(attr.UnsetUID, n.GetUid()), Gid: ifSet(attr.UnsetGID, n.GetGid()),
 		Xattrs: xattrs,
+	}
+	if n.HasACL() {
+		addACLs(c, n)
 	}
 	if !n.IsDir() && (!n.GetPlain() || namespace.IsFileSystem(m)) {
 		c.MtimeNs = new(n.GetMtimeNs())

@@ -117,7 +117,7 @@ func (d differ) change(ctx context.Context, a, b *client.Entry) (string, error) 
 		return Modified, nil
 	case a.Attr == nil || b.Attr == nil:
 		return "", nil
-	case a.Attr.Mode != b.Attr.Mode, a.Attr.UID != b.Attr.UID, a.Attr.GID != b.Attr.GID, !a.Dir && !a.IsLink() && !a.MTime.Equal(b.MTime):
+	case a.Attr.Permissions() != b.Attr.Permissions(), a.Attr.UID != b.Attr.UID, a.Attr.GID != b.Attr.GID, !a.Dir && !a.IsLink() && !a.MTime.Equal(b.MTime):
 		return Attributes, nil
 	case a.IsLink(), !mayHaveXattrs(a) && !mayHaveXattrs(b), a.Attr.CTime.Equal(b.Attr.CTime): // which their change sets
 		return "", nil

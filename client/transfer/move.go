@@ -162,7 +162,7 @@ func (m *mover) copyFile(ctx context.Context, e *client.Entry, to string, exclus
 	}
 	o := client.WriteOptions{Exclusive: exclusive}
 	if e.Attr != nil {
-		o.Attr.Mode = new(e.Attr.Mode & 0o777)
+		o.Attr.Mode, o.Attr.ACL = new(e.Attr.Mode&0o777), e.Attr.Known().ACL
 	}
 	w, err := m.client.OpenWriter(ctx, to, o)
 	if err != nil {

@@ -10,7 +10,10 @@ import (
 	"path/filepath"
 	"strings"
 
+	"golang.org/x/sys/unix"
+
 	"millrace/client"
+	"millrace/internal/attr"
 	"millrace/internal/errs"
 	"millrace/internal/nspath"
 	"millrace/internal/ufskind"
@@ -126,7 +129,7 @@ func (p *putter) tree(ctx context.Context, src, dst string) error {
 	if err != nil {
 		return err
 	}
-	mode := uint32(fi.Mode().Perm() | 0o700) // the owner must be able to fill it
+	mode := modeOf(src, fi) | 0o700 // the owner must be able to fill it
 	if _, err := p.client.Mkdir(ctx, dst, client.MkdirOptions{Parents: true, Attr: client.AttrChange{Mode: &mode}}); err != nil {
 		return err
 	}
@@ -176,7 +179,14 @@ func (p *putter) file(ctx context.Context, src, dst string) error {
 	if !fi.Mode().IsRegular() {
 		return p.stream(ctx, f, dst)
 	}
-	return p.write(ctx, f, fi.Size(), dst, client.AttrChange{Mode: new(uint32(fi.Mode().Perm()))})
+	return p.write(ctx, f, fi.Size(), dst, client.AttrChange{Mode: new(modeOf(src, fi))})
+}
+
+// modeOf returns the mode for the copy of a local file. Like cp it takes no ACL along, but it does not
+// give the mask to the group.
+func modeOf(src string, fi fs.FileInfo) uint32 {
+	l, _ := attr.ReadACL(func(buf []byte) (int, error) { return unix.Getxattr(src, attr.AccessXattr, buf) }) // not all file systems have them
+	return attr.Permissions{Mode: uint32(fi.Mode().Perm())}.With(attr.Change{ACL: &l}).Mode
 }
 
 // stream copies from a pipe or a terminal. Such a read cannot be interrupted, so it runs
@@ -195,11 +205,16 @@ func (p *putter) stream(ctx context.Context, from io.Reader, dst string) error {
 // write uploads one file of about size bytes; 0 if the size is unknown.
 func (p *putter) write(ctx context.Context, from io.Reader, size int64, dst string, a client.AttrChange) error {
 	err := p.track(size, func(sent func(int64)) error {
-		w, err := p.client.OpenWriter(ctx, dst, client.WriteOptions{Exclusive: p.NoClobber, Attr: a})
+		w, err := p.client.OpenWriter(ctx, dst, client.WriteOptions{Exclusive: p.NoClobber})
 		if err != nil {
 			return err
 		}
 		defer w.Abort()
+		if old := w.Entry(); old == nil || old.Attr == nil || old.Attr.ACL == "" { // a mode would change its ACL
+			if err := w.SetAttr(a); err != nil {
+				return err
+			}
+		}
 		buf := make([]byte, min(max(size, 32<<10), copyBuffer))
 		for {
 			n, end := from.Read(buf)

@@ -40,6 +40,7 @@ func keyDocs() map[string]string {
 		"fuse.locks":                       "locks is cluster or local. With cluster, the locks of flock(2) and fcntl(2) on native and write=through paths hold across hosts, and need the masters. With local they hold within this mount.",
 		"fuse.max_background":              "max_background is how many read-ahead requests the kernel may have under way, for all readers together: 1 to 65535.",
 		"fuse.no_open":                     "no_open lets the kernel open and close files without asking, so that a small file costs a name and a read. It switches passthrough off. A program that has a file open while it is replaced gets ESTALE for what the kernel has not read of it yet.",
+		"fuse.noacl":                       "noacl turns POSIX ACLs off, as file_mode and dir_mode do. A file that has one then shows a mode that grants nobody more. This saves one request of the kernel for each file that is used by another user than its owner.",
 		"fuse.noexec":                      "noexec keeps programs in the mount from being started, whatever their modes say.",
 		"fuse.nonempty":                    "nonempty allows a mount point that holds files. The mount hides them.",
 		"fuse.passthrough":                 "passthrough is auto or off. With auto, the kernel itself reads files that are wholly cached on this host. That needs Linux 6.9, CAP_SYS_ADMIN, and a cache directory that is not on a stacked file system such as overlayfs. Otherwise reads are copied.",

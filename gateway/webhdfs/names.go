@@ -21,7 +21,7 @@ type namer struct{ client *client.Client }
 // under write-back, where they would keep the file in the masters' tree for good.
 func newAttr(c *call, dir *client.Entry, mode uint32) (a client.AttrChange) {
 	if dir.Attr.IsKept() && !dir.WriteBack {
-		a.Mode = &mode
+		a.Mode, a.Umasked = &mode, c.umasked(mode)
 	}
 	if isNative(dir) {
 		a.UID, a.GID = idsOf(&c.who)

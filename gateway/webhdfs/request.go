@@ -105,6 +105,15 @@ func (c *call) number(name string, otherwise int64) int64 {
 	return n
 }
 
+// umasked returns the bits that a umask has taken from a mode, and that a default ACL gives back.
+func (c *call) umasked(mode uint32) uint32 {
+	if c.query.Get("permission") == "" {
+		return 0o22
+	}
+	unmasked, _ := strconv.ParseUint(c.query.Get("unmaskedpermission"), 8, 32) // Hadoop 2 sends none
+	return uint32(unmasked) & 0o777 &^ mode
+}
+
 // permission returns the mode that the request names.
 func (c *call) permission(otherwise uint32) uint32 {
 	const name, most = "permission", 0o1777

@@ -55,7 +55,7 @@ func NewAccount(uid uint32, groups func() []uint32) *Account {
 // Nobody returns the account of unknown callers.
 func Nobody() *Account { return NewAccount(NobodyID, func() []uint32 { return nil }) }
 
-// Permits reports whether a file's mode and owner give the account all of some permissions. This alone
+// Permits reports whether a file's mode, ACL and owner give the account all of some permissions. This alone
 // interprets permission bits. A file without a mode permits everything.
 func (a *Account) Permits(file *attr.Attr, want Perm) bool {
 	if a == nil || a.Unchecked || PermitsAll(file, want) {
@@ -67,6 +67,8 @@ func (a *Account) Permits(file *attr.Attr, want Perm) bool {
 		return true
 	case a.Owns(file):
 		has >>= 6
+	case file.ACL != "":
+		return file.ACL.Permits(uint32(want), a.UID, file.Has(attr.UnsetGID) && a.InGroup(file.GID), a.InGroup)
 	case file.Has(attr.UnsetGID) && a.InGroup(file.GID):
 		has >>= 3
 	}

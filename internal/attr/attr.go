@@ -1,5 +1,8 @@
 // Package attr owns the attributes that a file system keeps beside a file's bytes, and
 // changes of them. They are plain values, which are not changed once they are shared.
+//
+// Invariant: a mode that stands beside an ACL grants nobody more than that does. So whoever knows no
+// ACLs, be it an earlier release, a protocol or an under-store, opens nothing by ignoring them.
 package attr
 
 import (
@@ -10,11 +13,13 @@ import (
 
 // Attr is the mode and owner of a file, directory or symbolic link.
 type Attr struct {
-	Mode     uint32 // the lower twelve bits, as chmod(2) takes them
+	Mode     uint32 // the lower twelve bits; see also Permissions.StatMode
 	UID, GID uint32
 	Trust    Trust     // of a symbolic link; only masters know it
 	ATime    time.Time // zero if unknown
 	CTime    time.Time // zero if unknown
+	// ACL is empty if Mode says it all. DefaultACL is what a directory passes on.
+	ACL, DefaultACL ACL
 	// Link is the target of a symbolic link, and else empty.
 	Link string
 	// Origin tells clients what a copy of the link has to inherit, if anything.
@@ -25,7 +30,9 @@ type Attr struct {
 	// Indexed says that they come from the attribute index of a bucket, which only write-back can change.
 	// Unset is then as in Inode.
 	Indexed bool
-	Unset   Unset
+	// KeepsACLs says that it can have them.
+	KeepsACLs bool
+	Unset     Unset
 }
 
 // IsIndexed is false for nil.
@@ -39,7 +46,7 @@ func (a *Attr) Has(which Unset) bool {
 	return a != nil && a.Unset&which == 0 && (a.Inode == nil || a.Inode.Unset&which == 0)
 }
 
-// Known returns those of the three that it has.
+// Known returns those of the three that it has, and its ACLs.
 func (a *Attr) Known() Change {
 	ifSet := func(which Unset, value uint32) *uint32 {
 		if a.Has(which) {
@@ -47,10 +54,14 @@ func (a *Attr) Known() Change {
 		}
 		return nil
 	}
-	return Change{Mode: ifSet(UnsetMode, a.Mode), UID: ifSet(UnsetUID, a.UID), GID: ifSet(UnsetGID, a.GID)}
+	c := Change{Mode: ifSet(UnsetMode, a.Mode), UID: ifSet(UnsetUID, a.UID), GID: ifSet(UnsetGID, a.GID)}
+	if a.KeepsACLs {
+		c = c.WithStoredACLs(a.ACL, a.DefaultACL)
+	}
+	return c
 }
 
-// SetKnown is the reverse of Known.
+// SetKnown is the reverse of Known for mode, owner and group.
 func (a *Attr) SetKnown(mode, uid, gid *uint32) {
 	a.Mode, a.UID, a.GID = *cmp.Or(mode, &a.Mode), *cmp.Or(uid, &a.UID), *cmp.Or(gid, &a.GID)
 	for i, value := range []*uint32{mode, uid, gid} { // in the order of the bits
@@ -111,6 +122,12 @@ func (i *Inode) Continues(old *Inode) bool {
 type Change struct {
 	Mode, UID, GID *uint32
 	ATime, MTime   *time.Time
+	// ACL and DefaultACL replace those of the file; an empty one removes it. Mode alone changes an ACL as
+	// chmod(2) does. Beside an ACL, as WithACL sets it, Mode is for under-stores that keep none. It then
+	// sets the owner's entry, and limits the ACL only if it has been narrowed.
+	ACL, DefaultACL *ACL
+	// Umasked are the bits that a umask has taken from the Mode of something new; see Inherit.
+	Umasked uint32
 	// Xattrs are extended attributes by name. A nil value removes one.
 	Xattrs map[string][]byte
 	// Origin counts only for a new symbolic link that is the copy of another. It can only lower its trust.
@@ -119,7 +136,7 @@ type Change struct {
 
 // IsZero reports whether c changes nothing.
 func (c Change) IsZero() bool {
-	return cmp.Or(c.Mode, c.UID, c.GID) == nil && cmp.Or(c.ATime, c.MTime) == nil && len(c.Xattrs) == 0
+	return cmp.Or(c.Mode, c.UID, c.GID) == nil && cmp.Or(c.ATime, c.MTime) == nil && cmp.Or(c.ACL, c.DefaultACL) == nil && len(c.Xattrs) == 0
 }
 
 // Then returns the change that does what c and then next do.
@@ -127,6 +144,14 @@ func (c Change) Then(next Change) Change {
 	both := Change{
 		Mode: cmp.Or(next.Mode, c.Mode), UID: cmp.Or(next.UID, c.UID), GID: cmp.Or(next.GID, c.GID),
 		ATime: cmp.Or(next.ATime, c.ATime), MTime: cmp.Or(next.MTime, c.MTime), Xattrs: c.Xattrs, Origin: cmp.Or(next.Origin, c.Origin),
+		ACL: cmp.Or(next.ACL, c.ACL), DefaultACL: cmp.Or(next.DefaultACL, c.DefaultACL),
+	}
+	if next.Mode == nil {
+		both.Umasked = c.Umasked
+	}
+	if OrNone(both.ACL) != "" && both.Mode != nil {
+		p := Permissions{}.With(c).With(next)
+		both.Mode, both.ACL = &p.Mode, &p.ACL
 	}
 	if len(next.Xattrs) > 0 {
 		both.Xattrs = make(map[string][]byte)

@@ -77,6 +77,8 @@ const (
 	JobAccounts = "job-accounts"
 	// LinkOrigins has trees keep symbolic links that are authorized by their targets.
 	LinkOrigins = "link-origins"
+	// ACLs has trees keep POSIX ACLs.
+	ACLs = "acls"
 )
 
 // Feature is something that all members of some kinds must know before it is
@@ -125,6 +127,7 @@ func All() []Feature {
 		{Name: CopyOptions, Does: "has copies with --max-delete, --backup-dir or --ignore-etags", Workers: true},
 		{Name: JobAccounts, Does: "applies file modes to the copies and snapshots of local users"},
 		{Name: LinkOrigins, Does: "authorizes symbolic links of unknown origin by their targets"},
+		{Name: ACLs, Does: "keeps POSIX ACLs on native and write-back paths", Workers: true},
 	}
 }
 

@@ -224,7 +224,7 @@ func TestCopyJobs(t *testing.T) {
 		"damage": copyDamage, "digest": copyWrongMD5, "replaced": copyReplaced, "manifest": copyManifest, "rotation": pruneUnderRotation,
 		"guards": pruneGuards, "renamed": pruneAfterRename, "backups": copyWithBackupDir, "aliases": copyOntoItself, "omissions": copyOmissions,
 		"cut": restoreAfterCutRun, "nested": restoreNested, "pages": restoreNestedBehindAPage, "used": restoreOfAUsedCopy, "metadata": restoreMetadata,
-		"again": restoreSameBytesAgain,
+		"again": restoreSameBytesAgain, "acls": restoreRevokedACLs,
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"crypto/sha256"
+	"errors"
 	"fmt"
 	"io/fs"
 	"maps"
@@ -16,6 +17,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"millrace/client"
+	"millrace/internal/attr"
 	"millrace/internal/must"
 	"millrace/internal/testenv"
 )
@@ -143,10 +145,18 @@ func richTree(t *testing.T, root string) {
 		unix.Setxattr(at("a.txt"), "user.long", content("xattr", 3000), 0), unix.Setxattr(at("empty"), "user.none", []byte{}, 0),
 		os.Chown(at("run.sh"), 1234, 5678), os.Lchown(at("b"), 12, 34), unix.Chmod(at("run.sh"), 0o4750),
 		os.Chmod(at("private/key"), 0o400), os.Chmod(at("private"), 0o500), os.Chmod(root, 0o750),
+		setACL(at("a.txt"), attr.AccessXattr, sharedACL), setACL(at("a/deep"), attr.AccessXattr, sharedACL), setACL(at("a"), attr.DefaultXattr, sharedACL),
 		os.Chtimes(at("a/small"), time.Time{}, time.Unix(1e9, 123456789)), os.Chtimes(at("a"), time.Time{}, time.Unix(-1e8, 5)),
 	} {
 		must.OK(t, err)
 	}
+}
+
+const sharedACL = "user::rwx,user:4002:r-x,group::---,group:4000:rwx,mask::r-x,other::---"
+
+func setACL(p, name, text string) error {
+	l, err := attr.ParseACL(text)
+	return errors.Join(err, unix.Setxattr(p, name, []byte(l), 0))
 }
 
 // describeTree returns all that a copy keeps, by name.

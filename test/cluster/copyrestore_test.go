@@ -60,20 +60,10 @@ func restoreSameBytesAgain(t *testing.T, b between) {
 
 func restoreAfterCutRun(t *testing.T, b between) {
 	job := copyOf("/scratch/cut", b.dst)
-	cutOff := func(copied int64) {
-		b.put(t, job.Source+"/video")
-		id, _ := b.holdPut(t, job, "video")
-		must.Eventually(t, "the other files are copied", func() bool {
-			j, err := b.cl.Job(t.Context(), id)
-			return err == nil && j.Files.Loaded == copied
-		})
-		must.OK(t, second(b.cl.CancelJob(bounded(t), id)))
-		must.OK(t, b.cl.Remove(bounded(t), job.Source+"/video", client.RemoveOptions{}))
-	}
 	b.put(t, job.Source+"/private/notes", job.Source+"/key")
 	b.chmod(t, job.Source+"/private", 0o710)
 	b.chmod(t, job.Source+"/key", 0o640)
-	cutOff(2)
+	b.cutOff(t, job, 2)
 	b.copy(t, copyOf(b.dst, "/scratch/cut-first"))
 	b.wantModes(t, "/scratch/cut-first", map[string]string{"key": "640", "private": "700", "private/notes": "644"})
 
@@ -81,7 +71,7 @@ func restoreAfterCutRun(t *testing.T, b between) {
 	b.copy(t, job)
 	b.put(t, job.Source+"/key")
 	b.chmod(t, job.Source+"/key", 0o600)
-	cutOff(1)
+	b.cutOff(t, job, 1)
 	for _, want := range []client.JobSums{{Loaded: 2}, {AlreadyCached: 2}} {
 		wantSums(t, b.copy(t, copyOf(b.dst, "/scratch/cut-later")), want)
 		b.wantModes(t, "/scratch/cut-later", map[string]string{"key": "600", "private": "710"})
@@ -90,7 +80,7 @@ func restoreAfterCutRun(t *testing.T, b between) {
 	// A directory was made private before it got a file.
 	b.chmod(t, job.Source+"/private", 0o700)
 	b.put(t, job.Source+"/private/secret")
-	cutOff(1)
+	b.cutOff(t, job, 1)
 	b.copy(t, copyOf(b.dst, "/scratch/cut-last"))
 	b.wantModes(t, "/scratch/cut-last", map[string]string{"key": "600", "private": "700", "private/secret": "644"})
 }
@@ -174,4 +164,55 @@ func restoreMetadata(t *testing.T, b between) {
 	if err != nil || !maps.Equal(got, want) {
 		t.Errorf("the metadata is %q, want %q: %v", got, want, err)
 	}
+}
+
+// cutOff cancels a job when it has copied some files.
+func (b between) cutOff(t *testing.T, job client.Copy, copied int64) {
+	t.Helper()
+	b.put(t, job.Source+"/video")
+	id, _ := b.holdPut(t, job, "video")
+	must.Eventually(t, "the other files are copied", func() bool {
+		j, err := b.cl.Job(t.Context(), id)
+		return err == nil && j.Files.Loaded == copied
+	})
+	must.OK(t, second(b.cl.CancelJob(bounded(t), id)))
+	must.OK(t, b.cl.Remove(bounded(t), job.Source+"/video", client.RemoveOptions{}))
+}
+
+// restoreRevokedACLs revokes what no mode shows, so that the manifest is outdated.
+func restoreRevokedACLs(t *testing.T, b between) {
+	job, dir := copyOf("/scratch/acls", b.dst), b.localTree(t, "/acls/local", "through")
+	shared, err := client.ParseACL(sharedACL)
+	must.OK(t, err)
+	set := func(l client.ACL, names ...string) {
+		for _, name := range names {
+			must.OK(t, second(b.cl.SetAttr(bounded(t), job.Source+name, "", client.AttrChange{ACL: &l})))
+		}
+	}
+	restore := func(from, to string) {
+		b.copy(t, copyOf(from, to))
+		for name, want := range map[string]uint32{"/d": 0o700, "/key": 0o700, "/kept": 0o750} {
+			e, err := b.cl.Stat(bounded(t), to+name, client.StatOptions{})
+			must.OK(t, err)
+			if e.Attr.Permissions().StatMode() != want {
+				t.Errorf("%s has %o %s", e.Path, e.Attr.Mode, e.Attr.ACL)
+			}
+		}
+	}
+	b.put(t, job.Source+"/d/f", job.Source+"/key", job.Source+"/kept")
+	set(shared, "/d", "/key", "/kept")
+	b.copy(t, job)
+	b.copy(t, copyOf(job.Source, "/acls/local"))
+	set("", "/key")
+	b.put(t, job.Source+"/key")
+	b.cutOff(t, job, 1)
+	set("", "/d")
+	b.put(t, job.Source+"/d/secret")
+	b.cutOff(t, job, 1)
+	restore(b.dst, "/scratch/acls-cut")
+
+	must.OK(t, errors.Join(os.Chmod(dir+"/d", 0o700), os.Chmod(dir+"/key", 0o700)))
+	b.run(t, "ufs", "set", "/acls/local", "write=read-only")
+	b.settled(t, map[string]int64{"/acls/local/key": 0})
+	restore("/acls/local", "/scratch/acls-read-only")
 }

@@ -59,6 +59,16 @@ bob not rename /own /a/mine
 bob not rename /new /open
 bob not rename /new /pub/new
 bob may rename /new /work/new
+eve may read /eves
+bob not read /eves
+eve not put /eves
+eve not read /but-eve
+bob may read /but-eve
+bob not list /shared
+eve may list /shared
+eve may mkdir /shared/d
+eve may put /shared/d/f
+eve not chmod /shared
 bob not chmod /all
 ann may chmod /all`
 
@@ -90,15 +100,14 @@ func TestModesByEveryWayIn(t *testing.T) {
 	t.Parallel()
 	testenv.Require(t, testenv.Fuse)
 	s := newModeSite(t, false)
-	m, err := s.AddMount("-o", "allow_other")
-	must.OK(t, err)
-	must.OK(t, errors.Join(os.Chmod(m.Dir, 0o755), m.Launch(t.Context())))
+	point := s.mount(t, "allow_other")
 	for name, open := range map[string]func(*testing.T, int) wayIn{
-		"mount":   func(_ *testing.T, uid int) wayIn { return byKernel(t.Context(), m.MountPoint, uid) },
+		"mount":   func(_ *testing.T, uid int) wayIn { return byKernel(t.Context(), point, uid) },
 		"command": s.byCommand, "socket": s.bySocket, "S3": s.byS3, "WebHDFS": s.byWebHDFS, "console": s.byConsole, "data-port": s.byDataPort,
 	} {
 		t.Run(name, func(t *testing.T) { s.tryRows(t, name, open) })
 	}
+	t.Run("ACLs", s.testACLs)
 	t.Run("jobs", s.testJobs)
 	t.Run("drafts", s.testDrafts)
 	t.Run("inodes", s.testInodes)

@@ -107,6 +107,15 @@ func (s *modeSite) bind(t *testing.T, p, prefix string, flags ...string) {
 	s.run(t, append([]string{"ufs", "add", p, s.bucket.URI(prefix)}, flags...)...)
 }
 
+// mount returns the point of a new one.
+func (s *modeSite) mount(t *testing.T, options string) string {
+	t.Helper()
+	m, err := s.AddMount("-o", options)
+	must.OK(t, err)
+	must.OK(t, errors.Join(os.Chmod(m.Dir, 0o755), m.Launch(t.Context())))
+	return m.MountPoint
+}
+
 func put(ctx context.Context, c *client.Client, p string, a client.AttrChange) error {
 	w, err := c.OpenWriter(ctx, p, client.WriteOptions{Attr: a})
 	if err != nil {
@@ -119,10 +128,14 @@ func put(ctx context.Context, c *client.Client, p string, a client.AttrChange) e
 func (s *modeSite) plant(t *testing.T, top string) {
 	t.Helper()
 	const tree = "/ 1777 /own 600 /team 640 /open 644 /all 666 /but-team 604 /home/ 700 /home/f 644 /home/d/ 777 /home/d/f 666 " +
-		"/drop/ 711 /drop/f 644 /pub/ 755 /pub/f 644 /work/ 2770 /work/f 660 /work/g 600"
+		"/drop/ 711 /drop/f 644 /pub/ 755 /pub/f 644 /work/ 2770 /work/f 660 /work/g 600 /eves 600 /but-eve 600 /shared/ 700"
+	acls := map[string]string{"/eves": forEve, "/but-eve": "user::rw-,user:61003:---,group::r--,mask::r--,other::r--", "/shared/": withEve}
 	for r := strings.NewReader(tree); r.Len() > 0; {
 		name, a := "", client.AttrChange{Mode: new(uint32), UID: new(uint32(ann)), GID: new(uint32(team))}
 		must.OK(t, failure(fmt.Fscanf(r, "%s %o", &name, a.Mode)))
+		if text := acls[name]; text != "" {
+			a.ACL = new(aclOf(t, text))
+		}
 		if strings.HasSuffix(name, "/") {
 			must.OK(t, failure(s.sdk.Mkdir(t.Context(), top+name, client.MkdirOptions{Attr: a})))
 		} else {

@@ -4,8 +4,10 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 
+	"millrace/client"
 	"millrace/internal/must"
 	"millrace/internal/testenv"
 	"millrace/internal/testmode"
@@ -106,4 +108,40 @@ func TestThreeCopiesAfterAnUpgrade(t *testing.T) {
 		}
 	}
 	must.OK(t, u.readers.failure())
+}
+
+// TestACLsNeedAllUpgraded: the removal of an ACL, which every cp -p asks for, does not need the feature.
+func TestACLsNeedAllUpgraded(t *testing.T) {
+	testmode.Long(t)
+	t.Parallel()
+	testenv.Require(t, testenv.Released)
+	released, err := testenv.ThirdRelease.Binary(t.Context())
+	must.OK(t, err)
+	env := []string{"MILLRACE_WORKER_DURABLE_DIR=" + durableDir(t)}
+	c, err := harness.New(harness.Config{Binary: released, Dir: t.TempDir(), Masters: 1, Workers: 1, Cache: "64MiB", Env: env})
+	must.OK(t, err)
+	c.EndWith(t)
+	must.OK(t, c.Start(bounded(t)))
+	u := &trip{Cluster: c, t: t, now: os.Getenv(binaryEnv)}
+	u.run(released, "ufs", "add", "/scratch", "native:")
+	cl, err := c.Client(t.Context(), nil)
+	must.OK(t, err)
+	defer cl.Close()
+	set := func(text string) error {
+		l, err := client.ParseACL(text)
+		must.OK(t, err)
+		_, err = cl.SetAttr(bounded(t), "/scratch", "", client.AttrChange{}.WithACL(l))
+		return err
+	}
+	const shared = "user::rwx,user:1:r-x,group::---,mask::r-x,other::---"
+	u.replace(c.Masters()[0], u.now)
+	must.OK(t, set("user::rwx,group::r-x,other::---"))
+	if err := set(shared); err == nil || !strings.Contains(err.Error(), "feature acls") {
+		t.Fatalf("an ACL beside an old worker: %v", err)
+	}
+	u.replace(c.Masters()[0], released)
+	u.run(released, "ls", "/scratch")
+	u.replace(c.Masters()[0], u.now)
+	u.replace(c.Workers()[0], u.now)
+	must.OK(t, set(shared))
 }

@@ -19,9 +19,6 @@ import (
 
 var _ ufs.Attributes = (*Store)(nil)
 
-// aclXattr holds a file's access control list, without which its mode would mean something else.
-const aclXattr = "system.posix_acl_access"
-
 // describe is Stat of a store that can be written, which shows symbolic links.
 func (s *Store) describe(t *tree, path string, flags int) (info ufs.Info, err error) {
 	err = t.at(path, flags, func(dir int, name string) (err error) {
@@ -38,7 +35,7 @@ func (s *Store) describeAt(t *tree, p place, path string, flags int) (ufs.Info, 
 		return ufs.Info{}, err
 	}
 	if info, ok := s.info(path, own); ok {
-		return info, nil
+		return info, p.addACLs(info.Attr, info.Type == ufs.Dir)
 	}
 	if !own.is(unix.S_IFLNK) {
 		return ufs.Info{}, errNeither
@@ -132,7 +129,7 @@ func (n node) restamp(old attributes, d ufs.Draft) error {
 func (s *Store) Xattrs(ctx context.Context, path string) (all map[string][]byte, err error) {
 	_, err = s.change(ctx, "read attributes of", ufs.OpHead, path, nil, func(t *tree) (ufs.Info, error) {
 		return ufs.Info{}, t.at(path, fresh, func(dir int, name string) (err error) {
-			all, err = place{dir, name}.xattrs(ufs.IsUserXattr)
+			all, err = place{dir, name}.xattrs()
 			return err
 		})
 	})
@@ -141,14 +138,15 @@ func (s *Store) Xattrs(ctx context.Context, path string) (all map[string][]byte,
 
 // inherit adds to c what a new version takes over from old, the file at p.
 func (p place) inherit(old attributes, c attr.Change) (attr.Change, error) {
-	xattrs, err := p.xattrs(func(name string) bool { return ufs.IsUserXattr(name) || name == aclXattr })
-	if errors.Is(err, unix.ENOENT) { // the comparison before the rename tells
+	has := old.attr()
+	xattrs, err := p.xattrs()
+	if err = cmp.Or(err, p.addACLs(has, false)); errors.Is(err, unix.ENOENT) { // the comparison before the rename tells
 		err = nil
 	}
-	return attr.Change{Mode: &old.mode, UID: &old.uid, GID: &old.gid, Xattrs: xattrs}.Then(c), err
+	return attr.Change{Xattrs: xattrs}.Then(has.Known()).Then(c), err
 }
 
-func (p place) xattrs(wanted func(name string) bool) (map[string][]byte, error) {
+func (p place) xattrs() (map[string][]byte, error) {
 	all := make(map[string][]byte)
 	return all, p.with(func(n node) error {
 		names, err := sized(func(buf []byte) (int, error) { return unix.Listxattr(n.path(), buf) })
@@ -156,7 +154,7 @@ func (p place) xattrs(wanted func(name string) bool) (map[string][]byte, error) 
 			return err
 		}
 		for name := range strings.SplitSeq(string(names), "\x00") {
-			if !wanted(name) {
+			if !ufs.IsUserXattr(name) {
 				continue
 			}
 			if value, err := n.xattr(name); err == nil {
@@ -239,8 +237,8 @@ func (n node) apply(c attr.Change, isNew bool) error {
 	if err != nil && (!isNew || !isDenied(err)) {
 		return fmt.Errorf("change the owner: %w", err)
 	}
-	if err := n.chmod(a, c.Mode, isNew); err != nil && (!isNew || !isDenied(err)) {
-		return fmt.Errorf("change the mode: %w", err)
+	if err := n.setPermissions(a, c, isNew); err != nil {
+		return err
 	}
 	return n.setTimes(c.ATime, c.MTime)
 }

@@ -139,6 +139,9 @@ func (l *listing) entry(f *os.File, dir string, n name) error {
 	if !ok || (info.Type == ufs.Dir) != isDir {
 		return nil // replaced since its name was read
 	}
+	if err := (place{int(f.Fd()), base}).addACLs(info.Attr, isDir); err != nil {
+		return l.goOn(path, l.store.fail("list", path, err))
+	}
 	return l.emit(info)
 }
 

@@ -88,6 +88,7 @@ func (s *Store) put(ctx context.Context, t *tree, d ufs.Draft, over string, body
 		}
 		a, err := statAt(int(tmp.node), "", fresh) // the rename has changed the tag
 		info, _ = s.info(d.Path, a)
+		_ = p.addACLs(info.Attr, false) // the file is written even if somebody has just removed it
 		return err
 	}, p)
 	if err != nil {

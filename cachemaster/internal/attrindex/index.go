@@ -152,5 +152,5 @@ func bytesOf(l *manifest.Line) (n int) {
 	for name, value := range l.Xattrs {
 		n += lineBytes/4 + len(name) + len(value)
 	}
-	return n + lineBytes + len(l.Path) + len(l.Link) + len(l.Origin) + len(l.Tag) + len(l.Group)
+	return n + lineBytes + len(l.Path) + len(l.Link) + len(l.Origin) + len(l.Tag) + len(l.Group) + len(l.ACL) + len(l.DefaultACL)
 }

@@ -19,7 +19,7 @@ func (f *finisher) setAttr(ctx context.Context, p pair, retimed bool) {
 		return // as with cp -p into somebody else's directory
 	}
 	want := f.attrFor(&src.record)
-	change := attr.Change{Mode: ifOther(want.Mode, has.Mode), UID: ifOther(want.UID, has.UID), GID: ifOther(want.GID, has.GID)}
+	change := f.rightsToSet(want, has)
 	if !src.isRegular() && (retimed || !sameTime(want.MTime, has.MTime)) {
 		change.MTime = want.MTime
 	}
@@ -32,13 +32,32 @@ func (f *finisher) setAttr(ctx context.Context, p pair, retimed bool) {
 		}
 		// What a file system refuses to the leader's user, the manifest has.
 		if kind := errs.KindOf(err); f.to.Tree() == nil && (kind == errs.Permission || kind == errs.Unsupported) {
-			err = f.edit(ctx, src.key, edit.Request{Op: edit.SetAttr, Attr: attr.Change{Mode: change.Mode, MTime: change.MTime}})
+			change.UID, change.GID, change.Xattrs = nil, nil, nil
+			err = f.edit(ctx, src.key, edit.Request{Op: edit.SetAttr, Attr: change})
 			if f.account != nil && errors.Is(err, errs.Permission) {
 				return nil
 			}
 		}
 		return f.failure(src, err)
 	})
+}
+
+// rightsToSet returns the mode, owner and ACLs in which the target differs.
+func (f *finisher) rightsToSet(want, has attr.Change) attr.Change {
+	change := attr.Change{Mode: ifOther(want.Mode, has.Mode), UID: ifOther(want.UID, has.UID), GID: ifOther(want.GID, has.GID)}
+	if (has.ACL != nil || f.to.Tree() != nil) && (change.Mode != nil || !sameACLs(want, has)) {
+		change.Mode, change.ACL, change.DefaultACL = want.Mode, want.ACL, want.DefaultACL
+	}
+	return change
+}
+
+func sameACLs(a, b attr.Change) bool {
+	return attr.OrNone(a.ACL) == attr.OrNone(b.ACL) && attr.OrNone(a.DefaultACL) == attr.OrNone(b.DefaultACL)
+}
+
+// permissionsOf returns the mode and the ACLs alone.
+func permissionsOf(a attr.Change) attr.Change {
+	return attr.Change{Mode: a.Mode, ACL: a.ACL, DefaultACL: a.DefaultACL}
 }
 
 func ifOther(want, has *uint32) *uint32 {

@@ -98,7 +98,7 @@ func (c *Copy) mkdirLike(ctx context.Context, p, key string) error {
 	}
 	var a attr.Change
 	if like != nil && like.isDir() {
-		if a.Mode = like.attr.Mode; c.to.Tree() != nil { // elsewhere the leader's user may not set owners
+		if a = permissionsOf(like.attr); c.to.Tree() != nil { // elsewhere the leader's user may not set owners
 			a.UID, a.GID = like.attr.UID, like.attr.GID
 		}
 	}

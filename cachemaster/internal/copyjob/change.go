@@ -44,9 +44,10 @@ func (c *Copy) place(key string) namespace.Place {
 // attrFor returns the attributes that the target is to have itself.
 func (c *Copy) attrFor(r *record) attr.Change {
 	a := modes.Copied(c.account, r.attr, r.isDir())
+	a = a.WithStoredACLs(attr.OrNone(a.ACL), attr.OrNone(a.DefaultACL)) // nothing is inherited
 	switch a.Xattrs = nil; {
 	case r.private:
-		a.Mode = new(usableMode(0o600, r.isDir()))
+		a.Mode, a.ACL = new(usableMode(0o600, r.isDir())), nil
 	case a.Mode != nil && c.to.Tree() == nil && keepsAttr(c.to):
 		a.Mode = new(usableMode(*a.Mode, r.isDir()))
 	}
@@ -63,7 +64,7 @@ func usableMode(mode uint32, dir bool) uint32 {
 }
 
 func (c *Copy) mkdir(ctx context.Context, r *record) error {
-	return c.edit(ctx, r.key, edit.Request{Op: edit.Mkdir, Parents: true, Attr: attr.Change{Mode: c.attrFor(r).Mode}})
+	return c.edit(ctx, r.key, edit.Request{Op: edit.Mkdir, Parents: true, Attr: permissionsOf(c.attrFor(r))})
 }
 
 // holds reports whether a mount has names of this kind, which is neither file nor directory.

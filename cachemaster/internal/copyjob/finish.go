@@ -175,6 +175,9 @@ func (f *finisher) matchVersion(src, dst *node) {
 	}
 	if has := dst.stored.attr; (other || src.newer) && has.Mode != nil {
 		src.attr.Mode, src.attr.UID, src.attr.GID = masked(cmp.Or(src.attr.Mode, has.Mode), *has.Mode), has.UID, has.GID
+		if other {
+			src.attr.ACL = agreedACL(src.attr, has)
+		}
 	}
 }
 

@@ -37,12 +37,12 @@ func (p *planner) protect(ctx context.Context, src, dst *node) (err error) {
 	switch {
 	case !src.isDir() || src.attr.Mode == nil || dst == nil || p.narrowed:
 	case keepsAttr(p.to):
-		has := cmp.Or(dst.attr.Mode, new(uint32(0o755)))
-		if mode := narrowed(has, p.attrFor(&src.record).Mode); *mode != *has {
-			err = p.edit(ctx, src.key, edit.Request{Op: edit.SetAttr, Attr: attr.Change{Mode: mode}})
+		has := attr.Change{Mode: cmp.Or(dst.attr.Mode, new(uint32(0o755))), ACL: dst.attr.ACL}
+		if narrow(&has, p.attrFor(&src.record)) {
+			err = p.edit(ctx, src.key, edit.Request{Op: edit.SetAttr, Attr: has})
 		}
 	default:
-		if has := p.recordedMode(src.key); has != nil && *narrowed(has, src.attr.Mode) != *has {
+		if has := p.recorded(src.key); narrow(&has, src.attr) {
 			p.narrowed, err = true, p.retry(ctx, func() error { return p.narrowManifest(ctx) })
 		}
 	}
@@ -57,22 +57,24 @@ func ifTransient(err error) error {
 	return nil
 }
 
-// narrowed returns a mode without the permissions of group and others that limit lacks. Both may be nil.
-func narrowed(mode, limit *uint32) *uint32 {
-	if limit == nil {
-		return mode
+// narrow takes from group and others the permissions that limit lacks, and reports whether there were some.
+func narrow(a *attr.Change, limit attr.Change) bool {
+	if a.Mode == nil || limit.Mode == nil {
+		return false
 	}
-	return masked(mode, *limit|0o7700)
+	old := *a
+	a.Mode, a.ACL = masked(a.Mode, *limit.Mode|0o7700), agreedACL(old, limit)
+	return *a.Mode != *old.Mode || !sameACLs(*a, old)
 }
 
-// recordedMode returns what the target's manifest has; nil if nothing. Keys come in their order.
-func (p *planner) recordedMode(key string) *uint32 {
+// recorded returns what the target's manifest has, if anything. Keys come in their order.
+func (p *planner) recorded(key string) attr.Change {
 	for next, ok := p.old.first(); ok && next <= key; next, ok = p.old.first() {
 		if r := p.old.take(next); next == key {
-			return r.attr.Mode
+			return r.attr
 		}
 	}
-	return nil
+	return attr.Change{}
 }
 
 // narrowManifest writes the target's manifest again, with all modes narrowed to those of the source.
@@ -81,7 +83,7 @@ func (p *planner) narrowManifest(ctx context.Context) error {
 		for both, err := range join(p.source.view(ctx), p.target.view(ctx)) {
 			if dst := both.b; dst != nil && dst.manifest != nil && (!dst.newer || dst.isDir()) { // newer objects go by their metadata
 				if both.a != nil {
-					dst.manifest.attr.Mode = narrowed(dst.manifest.attr.Mode, both.a.attr.Mode)
+					narrow(&dst.manifest.attr, both.a.attr)
 				}
 				err = w.Add(dst.manifest.line())
 			}

@@ -197,6 +197,7 @@ func (ls *layers) take(key string) (r *record) {
 			r.withheld, r.origin = true, inner.origin
 		case inner.attr.Mode != nil && !l.stored.modified.Before(r.from.stored.modified):
 			r.attr.Mode = masked(r.attr.Mode, *inner.attr.Mode|0o7000) // it may have been made private since
+			r.attr.ACL = agreedACL(r.attr, inner.attr)
 		}
 	}
 	return r

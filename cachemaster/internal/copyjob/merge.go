@@ -32,7 +32,7 @@ func merge(n *node, m *record) *node {
 		if s.hasAttr {
 			n.attr = presentAttr(m, s)
 		} else if s.kind == m.kind {
-			n.attr.Mode = within(m.attr.Mode, ^uint32(s.denied))
+			n.attr = withoutDenied(m, s)
 		}
 	}
 	return n
@@ -63,13 +63,31 @@ func masked(mode *uint32, mask uint32) *uint32 {
 	return new(*mode & mask)
 }
 
+// agreedACL returns the access ACL of a if b has the same, and else none. The mode then stands in for it.
+func agreedACL(a, b attr.Change) *attr.ACL {
+	if a.ACL == nil || *a.ACL == attr.OrNone(b.ACL) {
+		return a.ACL
+	}
+	return new(attr.ACL)
+}
+
 // within narrows a recorded mode to that of its file, which lacks the execute bits after a download.
 func within(mode *uint32, has uint32) *uint32 { return masked(mode, has|has&0o444>>2|0o7000) }
 
+// withoutDenied returns the attributes of a name in a read-only file system, which shows only what it denies.
+func withoutDenied(m *record, s *stored) attr.Change {
+	a, has := m.attr, ^uint32(s.denied)
+	if a.Mode = within(a.Mode, has); a.HasACL() && m.from.kept().Modes && ufskind.Of(m.from.mount.URI).Local { // its mode has the mask
+		a.ACL = new(a.ACL.Limit(has))
+	}
+	return a
+}
+
 // changedAttr returns the attributes of a file that was written after its record.
 func changedAttr(m *record, s *stored) attr.Change {
-	a := m.attr.Then(s.attr)
-	switch {
+	a := m.attr
+	a.ACL = agreedACL(a, s.attr)
+	switch a = a.Then(s.attr); {
 	case !s.hasAttr && !s.isObject: // the file system has a mode, and does not show it
 		a.Mode = masked(a.Mode, 0o700)
 	case s.attr.Mode == nil:
@@ -92,6 +110,9 @@ func presentAttr(m *record, s *stored) attr.Change {
 	}
 	if has != nil && (*has&0o777 != usableMode(*a.Mode, m.isDir())&0o777 || *has&0o7000&^*a.Mode != 0) {
 		a.Mode = has
+	}
+	if s.attr.ACL != nil {
+		a.ACL, a.DefaultACL = s.attr.ACL, s.attr.DefaultACL
 	}
 	// What the workers could not give away has the owner of the manifest.
 	worker := m.from.stored.attr

@@ -7,6 +7,7 @@ package manifest
 
 import (
 	"bufio"
+	"cmp"
 	"compress/gzip"
 	"encoding/json"
 	"errors"
@@ -53,6 +54,10 @@ type Line struct {
 	Group  string              `json:"inode,omitempty"`
 	Xattrs map[fsm.Path][]byte `json:"xattrs,omitempty"`
 
+	// These count only beside a mode.
+	ACL        attr.ACL `json:"acl,omitempty"`
+	DefaultACL attr.ACL `json:"default_acl,omitempty"`
+
 	// These are of a link.
 	Origin   fsm.Path `json:"origin,omitempty"`   // an attr.Origin; unknown if it is empty
 	Withheld bool     `json:"withheld,omitempty"` // the copy lacks it on purpose
@@ -70,6 +75,7 @@ var typeNames = map[uint32]string{ //nolint:gochecknoglobals // a constant table
 // NewLine returns the line of a path. kind is the S_IFMT bits of a mode.
 func NewLine(path string, kind uint32, link string, c attr.Change) *Line {
 	l := &Line{Path: fsm.Path(path), Type: typeNames[kind], Mode: c.Mode, UID: c.UID, GID: c.GID, Link: fsm.Path(link)}
+	l.ACL, l.DefaultACL = attr.OrNone(c.ACL), attr.OrNone(c.DefaultACL)
 	if c.MTime != nil {
 		l.MTime = new(c.MTime.UnixNano())
 	}
@@ -95,6 +101,7 @@ func (l *Line) Kind() uint32 {
 // Attr returns the attributes. Its Xattrs are not nil.
 func (l *Line) Attr() attr.Change {
 	c := attr.Change{Mode: l.Mode, UID: l.UID, GID: l.GID, Xattrs: make(map[string][]byte)}
+	c = c.WithStoredACLs(l.ACL, l.DefaultACL)
 	if l.MTime != nil {
 		c.MTime = new(time.Unix(0, *l.MTime))
 	}
@@ -121,7 +128,8 @@ func (l *Line) Check() error {
 	case kind == 0 || (kind == syscall.S_IFDIR) != (slash || l.Path == "") || (kind == syscall.S_IFLNK) != (l.Link != ""):
 		return fmt.Errorf("%.200q cannot have the type %.20q", l.Path, l.Type)
 	}
-	return ufs.CheckXattrs(l.Attr().Xattrs)
+	a := l.Attr()
+	return cmp.Or(ufs.CheckXattrs(a.Xattrs), a.CheckACLs(l.Kind()))
 }
 
 // Writer writes lines that come in the order of their paths.

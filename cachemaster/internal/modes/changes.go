@@ -78,16 +78,35 @@ func (c *Checker) commit(at place, a attr.Change) (attr.Change, error) {
 	case at.attr == nil || at.isLink():
 		a = c.owned(at, a, false)
 	case c.account.Owns(at.attr):
-		if a.UID = nil; a.GID != nil && !c.account.InGroup(*a.GID) {
+		if a.GID != nil && !c.account.InGroup(*a.GID) {
 			a.GID = nil
 		}
-		a.Mode = c.settable(a.Mode, *cmp.Or(a.GID, &at.attr.GID))
+		a = c.byOwner(a, at.attr)
 	default:
-		if a.Mode, a.UID, a.GID = nil, nil, nil; at.attr.Mode&setID != 0 {
-			a.Mode = new(at.attr.Mode &^ setID)
+		if a = withoutRights(a); at.attr.Mode&setID != 0 {
+			a.Mode = withoutSetID(at.attr)
 		}
 	}
 	return a, c.write(at)
+}
+
+// setsRights reports whether a change has a mode, an owner or an ACL.
+func setsRights(a attr.Change) bool { return cmp.Or(a.Mode, a.UID, a.GID) != nil || a.HasACL() }
+
+func withoutRights(a attr.Change) attr.Change {
+	a.Mode, a.UID, a.GID, a.ACL, a.DefaultACL = nil, nil, nil, nil, nil
+	return a
+}
+
+func withoutSetID(has *attr.Attr) *uint32 { return new(has.Permissions().StatMode() &^ setID) }
+
+// byOwner returns a change as the owner of a file may make it.
+func (c *Checker) byOwner(a attr.Change, has *attr.Attr) attr.Change {
+	if a.Mode == nil && a.ACL != nil {
+		a.Mode = new(has.Permissions().With(a).Mode)
+	}
+	a.UID, a.Mode = nil, c.settable(a.Mode, *cmp.Or(a.GID, &has.GID))
+	return a
 }
 
 // settable returns a mode, which may be nil, without the setgid of a foreign group.
@@ -101,7 +120,7 @@ func (c *Checker) settable(mode *uint32, gid uint32) *uint32 {
 // getsOwner reports whether something new needs one. A plain object among others stays plain: an owner
 // would keep it in the masters' tree for good.
 func getsOwner(at place, a attr.Change) bool {
-	return namespace.IsFileSystem(at.mount) || at.mount.Back != nil && (at.dir.attr != nil || cmp.Or(a.Mode, a.UID, a.GID) != nil)
+	return namespace.IsFileSystem(at.mount) || at.mount.Back != nil && (at.dir.attr != nil || setsRights(a))
 }
 
 // owned returns the attributes of something that the account makes.
@@ -132,19 +151,20 @@ func (c *Checker) setAttr(ctx context.Context, at place, a attr.Change) (attr.Ch
 	case differs(a.UID, has.UID), differs(a.GID, has.GID) && (!c.account.Owns(has) || !c.account.InGroup(*a.GID)):
 		return a, c.refuse(at.file, "give away")
 	case c.account.Owns(has):
-		a.UID, a.Mode = nil, c.settable(a.Mode, *cmp.Or(a.GID, &has.GID))
-		return a, nil
+		return c.byOwner(a, has), nil
 	case !followsWrite(a, has):
 		return a, c.refuse(at.file, "change the attributes of")
 	}
-	a.UID, a.GID = nil, nil
+	if a.UID, a.GID = nil, nil; a.Mode != nil {
+		a.Mode = withoutSetID(has)
+	}
 	return a, c.write(at)
 }
 
 // claim is setAttr for an object without a mode. Who gives it one becomes its owner, and so is not locked
 // out. A directory with other users' files stays as open as it is.
 func (c *Checker) claim(ctx context.Context, at place, a attr.Change) (attr.Change, error) {
-	if err := c.write(at); err != nil || cmp.Or(a.Mode, a.UID, a.GID) == nil || !getsOwner(at, a) {
+	if err := c.write(at); err != nil || !setsRights(a) || !getsOwner(at, a) {
 		return a, err
 	}
 	f, err := c.g.Namespace.Stat(ctx, at.path, false)
@@ -158,11 +178,12 @@ func (c *Checker) claim(ctx context.Context, at place, a attr.Change) (attr.Chan
 	switch {
 	case err != nil || !shared:
 		return c.owned(at, a, isDir), err
+	case a.HasACL():
+		return a, c.refuse(at.file, "set an ACL on the ownerless directory")
 	case a.Mode != nil && !access.PermitsAll(&attr.Attr{Mode: *a.Mode}, mayList):
 		return a, c.refuse(at.file, "close to others the ownerless directory")
 	}
-	a.Mode, a.UID, a.GID = nil, nil, nil
-	return a, nil
+	return withoutRights(a), nil
 }
 
 func differs(want *uint32, has uint32) bool { return want != nil && *want != has }
@@ -172,7 +193,8 @@ func differs(want *uint32, has uint32) bool { return want != nil && *want != has
 func followsWrite(a attr.Change, has *attr.Attr) bool {
 	isNow := func(t *time.Time) bool { return t == nil || time.Since(*t).Abs() < block.ClockSkew }
 	isFile := has.Inode != nil && has.Inode.Type == syscall.S_IFREG
-	return (a.Mode == nil || isFile && has.Mode&setID != 0 && *a.Mode == has.Mode&^setID) && isNow(a.ATime) && isNow(a.MTime)
+	drops := a.Mode != nil && isFile && has.Mode&setID != 0 && (*a.Mode == has.Mode&^setID || *a.Mode == *withoutSetID(has))
+	return (a.Mode == nil || drops) && cmp.Or(a.ACL, a.DefaultACL) == nil && isNow(a.ATime) && isNow(a.MTime)
 }
 
 // Copied returns the attributes of the copy that an account, which may be nil, makes of a file. As with
@@ -189,6 +211,9 @@ func Copied(by *access.Account, a attr.Change, isDir bool) attr.Change {
 	}
 	if a.GID == nil || !by.InGroup(*a.GID) {
 		a.GID, mode = new(by.GID()), mode&^(syscall.S_ISGID|^mode&0o7<<3)
+		if a.HasACL() {
+			a = a.WithStoredACLs(attr.OrNone(a.ACL).ForOtherGroup(), attr.OrNone(a.DefaultACL).ForOtherGroup())
+		}
 	}
 	if a.Mode != nil {
 		a.Mode = &mode

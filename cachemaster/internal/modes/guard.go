@@ -13,6 +13,7 @@ package modes
 import (
 	"context"
 	"crypto/rand"
+	"fmt"
 	"os"
 	"os/user"
 	"slices"
@@ -166,6 +167,10 @@ func (c *Checker) refuse(f file, action string) error {
 	if f.attr == nil {
 		return errs.Errorf(errs.Permission, "%s may not %s %s", c.account.Name(), action, f.path)
 	}
-	return errs.Errorf(errs.Permission, "%s may not %s %s, which has mode %04o and owner %d:%d",
-		c.account.Name(), action, f.path, f.attr.Mode, f.attr.UID, f.attr.GID).WithHint("ask its owner or an administrator")
+	has := fmt.Sprintf("mode %04o", f.attr.Mode)
+	if f.attr.ACL != "" {
+		has = fmt.Sprintf("the ACL %.200s", f.attr.ACL)
+	}
+	return errs.Errorf(errs.Permission, "%s may not %s %s, which has %s and owner %d:%d",
+		c.account.Name(), action, f.path, has, f.attr.UID, f.attr.GID).WithHint("ask its owner or an administrator")
 }

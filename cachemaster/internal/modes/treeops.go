@@ -86,4 +86,6 @@ func IsDevice(kind, device uint32) bool {
 
 // Closes reports whether a change of a directory may end Verdict.Public for the files below it, whose
 // entries gateways have cached.
-func Closes(a *api.AttrChange) bool { return a != nil && a.Mode != nil && a.GetMode()&0o111 != 0o111 }
+func Closes(a *api.AttrChange) bool {
+	return a != nil && (a.Mode != nil && a.GetMode()&0o111 != 0o111 || len(a.GetAcl()) > 0)
+}

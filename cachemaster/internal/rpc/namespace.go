@@ -192,7 +192,7 @@ func (b *listBatcher) add(f *namespace.File) error {
 	b.complete, b.incomplete = cmp.Or(f.Complete, b.complete), f.Incomplete
 	b.entries = append(b.entries, e)
 	b.added++
-	b.bytes += len(e.GetPath()) + len(e.GetTag()) + len(e.GetTicket())
+	b.bytes += len(e.GetPath()) + len(e.GetTag()) + len(e.GetTicket()) + len(e.GetAttr().GetAcl()) + len(e.GetAttr().GetDefaultAcl())
 	return b.flushFull()
 }
 

@@ -8,7 +8,6 @@ import (
 	"millrace/cachemaster/namespace"
 	"millrace/cachemaster/tree"
 	"millrace/internal/access"
-	"millrace/internal/attr"
 	"millrace/internal/errs"
 	"millrace/internal/nspath"
 )
@@ -76,8 +75,7 @@ func (a *attempt) note(node *api.TreeNode, size int64) error {
 		n.Opaque, n.ByTarget = true, false
 	}
 	if a.maker != nil && n.Exists() {
-		own := modes.Copied(a.maker, attr.Change{Mode: &n.Mode, UID: &n.Uid, GID: &n.Gid}, n.IsDir())
-		n.Mode, n.Uid, n.Gid = *own.Mode, *own.UID, *own.GID
+		n.Apply(modes.Copied(a.maker, n.Attr().Known(), n.IsDir()))
 		if modes.IsDevice(n.Type(), n.GetDevice()) {
 			return errs.Errorf(errs.Permission, "only an administrator may copy the device %q", node.GetName())
 		}

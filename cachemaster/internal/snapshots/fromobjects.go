@@ -219,8 +219,8 @@ func (w *objectWalk) noteAt(info ufs.Info, node *api.TreeNode) error {
 
 func (w *objectWalk) takeLine(node *api.TreeNode, l *manifest.Line) {
 	n := node.GetInode()
-	n.Mode = l.Kind() | *cmp.Or(l.Mode, &n.Mode)&^syscall.S_IFMT
-	n.Uid, n.Gid, n.MtimeNs = *cmp.Or(l.UID, &n.Uid), *cmp.Or(l.GID, &n.Gid), *cmp.Or(l.MTime, &n.MtimeNs)
+	n.Mode, n.MtimeNs = l.Kind()|n.GetMode()&^syscall.S_IFMT, *cmp.Or(l.MTime, &n.MtimeNs)
+	tree.Inode{TreeInode: n}.Apply(l.Attr())
 	if node.Xattrs = wire.FromChange(l.Attr()).GetXattrs(); l.Link != "" {
 		n.Target, n.Size, node.Origin = []byte(l.Link), int64(len(l.Link)), nil
 	}
@@ -228,16 +228,8 @@ func (w *objectWalk) takeLine(node *api.TreeNode, l *manifest.Line) {
 
 func (w *objectWalk) takeAttributes(node, held *api.TreeNode) {
 	n, from := node.GetInode(), held.GetInode()
-	unset := attr.Unset(from.GetUnset())
-	if n.Mode = from.GetMode()&syscall.S_IFMT | n.GetMode()&^syscall.S_IFMT; unset&attr.UnsetMode == 0 {
-		n.Mode = from.GetMode()
-	}
-	if unset&attr.UnsetUID == 0 {
-		n.Uid = from.GetUid()
-	}
-	if unset&attr.UnsetGID == 0 {
-		n.Gid = from.GetGid()
-	}
+	n.Mode = from.GetMode()&syscall.S_IFMT | n.GetMode()&^syscall.S_IFMT
+	tree.Inode{TreeInode: n}.Apply(tree.Inode{TreeInode: from}.Attr().Known())
 	n.MtimeNs, n.Device, n.Target, node.Xattrs = from.GetMtimeNs(), from.GetDevice(), from.GetTarget(), held.GetXattrs()
 	if n.GetMode()&syscall.S_IFMT != syscall.S_IFREG {
 		n.Size, node.Origin = from.GetSize(), nil
@@ -266,6 +258,7 @@ func (w *objectWalk) inodeOf(mode uint32, info ufs.Info) *api.TreeInode {
 	}
 	if a := info.Attr; a != nil && a.Link == "" {
 		n.Mode, n.Uid, n.Gid = mode&syscall.S_IFMT|a.Mode, a.UID, a.GID
+		n.Acl, n.DefaultAcl = []byte(a.ACL), []byte(a.DefaultACL)
 	}
 	n.AtimeNs = n.GetMtimeNs()
 	return n

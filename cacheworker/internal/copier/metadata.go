@@ -120,7 +120,9 @@ func (f *file) restoreMetadata(d *ufs.Draft) {
 	case own.Mode == nil, described && !f.item.GetNewer():
 		return
 	case described: // the same bytes were stored again, by a later run or by a migration of the bucket
-		own.UID, own.GID = nil, nil
+		own.UID, own.GID, own.ACL = nil, nil, d.Attr.ACL
+	default:
+		own.ACL = new(attr.ACL) // that of the record is for other bytes
 	}
 	if d.Attr = narrow(d.Attr, own); !f.target.GetTree() && !f.toBucket() {
 		*d.Attr.Mode |= 0o400 // it is read back

@@ -64,7 +64,7 @@ func (a *attempt) clear(ctx context.Context) error {
 // symlink is errs.Unsupported, and changes nothing, where the file system has no symbolic links.
 func (a *attempt) symlink(ctx context.Context) error {
 	target, c := string(a.r.GetTarget()), wire.ToChange(a.r.GetAttr())
-	c.Mode, c.Xattrs = nil, nil
+	c.Mode, c.ACL, c.DefaultACL, c.Xattrs = nil, nil, nil, nil
 	link := func() error {
 		a.transfer.Advance()
 		_, err := a.attrs.Symlink(ctx, a.key, target, c)
@@ -143,19 +143,22 @@ func (a *attempt) replacingXattrs(ctx context.Context, c attr.Change) (attr.Chan
 }
 
 // setAttr sets the attributes of a directory or a link that exists, as far as the worker's user
-// may. Only a mode that cannot be set is a refusal.
+// may. Only a mode or an ACL that cannot be set is a refusal.
 func (a *attempt) setAttr(ctx context.Context, c attr.Change) error {
 	a.transfer.Advance()
 	info, err := a.Store.Stat(ctx, a.key)
 	if err != nil {
 		return err
 	}
-	if c.Mode != nil && *c.Mode == info.Attr.Mode {
-		c.Mode = nil
+	if !info.Attr.KeepsACLs {
+		c.ACL, c.DefaultACL = nil, nil
+	}
+	if has := info.Attr.Permissions(); has.With(c) == has {
+		c.Mode, c.ACL, c.DefaultACL = nil, nil, nil
 	}
 	withoutUser, withoutOwner := c, c
 	withoutUser.UID, withoutOwner.UID, withoutOwner.GID = nil, nil, nil
-	for _, c := range []attr.Change{c, withoutUser, withoutOwner, {Mode: c.Mode}} {
+	for _, c := range []attr.Change{c, withoutUser, withoutOwner, {Mode: c.Mode, ACL: c.ACL, DefaultACL: c.DefaultACL}} {
 		if c.IsZero() {
 			return nil
 		}
@@ -167,13 +170,20 @@ func (a *attempt) setAttr(ctx context.Context, c attr.Change) error {
 	return err
 }
 
-// withoutXattrs calls do, and once more without the extended attributes if these may be why it has
-// failed: a file system may have none, or not enough space for them.
+// withoutXattrs calls do again without the extended attributes, and then without ACLs, if these may be why
+// it has failed: a file system may have none, or not enough space for them.
 func withoutXattrs(c attr.Change, do func(attr.Change) error) error {
-	err := do(c)
-	if kind := errs.KindOf(err); len(c.Xattrs) == 0 || kind != errs.Unsupported && kind != errs.NoSpace && kind != errs.Invalid {
-		return err
+	for {
+		err := do(c)
+		switch kind := errs.KindOf(err); {
+		case kind != errs.Unsupported && kind != errs.NoSpace && kind != errs.Invalid:
+			return err
+		case len(c.Xattrs) > 0:
+			c.Xattrs = nil
+		case c.HasACL():
+			c.ACL, c.DefaultACL = new(attr.ACL), new(attr.ACL)
+		default:
+			return err
+		}
 	}
-	c.Xattrs = nil
-	return do(c)
 }

@@ -130,7 +130,7 @@ func (x *packed) texts() int {
 		n += ticketOverhead + len(t.Path) + len(t.Tag) + len(t.Identity) + len(t.Signature)
 	}
 	if x.attr != nil {
-		n += attrOverhead + len(x.attr.Link) + len(x.attr.Origin)
+		n += attrOverhead + len(x.attr.Link) + len(x.attr.Origin) + len(x.attr.ACL) + len(x.attr.DefaultACL)
 		if x.attr.Inode != nil {
 			n += attrOverhead
 		}
@@ -139,7 +139,7 @@ func (x *packed) texts() int {
 }
 
 // attrOverhead is what attributes take beside their text, in bytes, and so does an inode.
-const attrOverhead = 112
+const attrOverhead = 144
 
 // ticketOverhead is what a ticket takes beside its texts, in bytes.
 const ticketOverhead = 160

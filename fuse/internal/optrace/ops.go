@@ -2,6 +2,7 @@ package optrace
 
 import (
 	"path"
+	"strings"
 
 	gofuse "github.com/hanwen/go-fuse/v2/fuse"
 
@@ -88,6 +89,9 @@ func (o *Observer) GetXAttr(cancel <-chan struct{}, in *gofuse.InHeader, attr st
 			return uint32(len(socket)), gofuse.ERANGE
 		}
 		return uint32(copy(dest, socket)), gofuse.OK
+	}
+	if attr == "security.capability" || strings.HasPrefix(attr, "system.posix_acl_") { // the kernel's own questions
+		return o.RawFileSystem.GetXAttr(cancel, in, attr, dest)
 	}
 	v := o.begin("getxattr", cancel, in, "")
 	n, status := o.RawFileSystem.GetXAttr(cancel, in, attr, dest)
