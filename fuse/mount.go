@@ -110,12 +110,13 @@ func (m *Mount) run(ctx context.Context) error {
 	case !root.Dir:
 		return errs.E(errs.NotDir, "stat", m.root, nil)
 	}
-	changer, err := m.changer(ctx, root)
+	showsWritable := sync.OnceValues(func() (bool, error) { return m.showsWritable(ctx, root) })
+	changer, err := m.changer(showsWritable)
 	if err != nil {
 		return err
 	}
-	locks := m.forwardedLocks(ctx, root, changer != nil)
-	m.look.acls = m.hasACLs(ctx, root, changer != nil)
+	locks := m.forwardedLocks(changer != nil, showsWritable)
+	m.look.acls = m.hasACLs(root, changer != nil, showsWritable)
 
 	// Requests live as long as the mount, which is a little longer than ctx.
 	serving, stop := context.WithCancel(context.WithoutCancel(ctx))
@@ -223,7 +224,7 @@ type fileSystem interface {
 }
 
 // changer returns what the mount writes with; nil if it is to be read-only.
-func (m *Mount) changer(ctx context.Context, root *client.Entry) (Changer, error) {
+func (m *Mount) changer(showsWritable func() (bool, error)) (Changer, error) {
 	c, ok := m.client.(Changer)
 	switch {
 	case !ok || m.cfg.Write == WriteOff || m.cfg.NoOpen:
@@ -231,16 +232,17 @@ func (m *Mount) changer(ctx context.Context, root *client.Entry) (Changer, error
 	case m.cfg.Write == WriteOn:
 		return c, nil
 	}
-	if writable, err := m.showsWritable(ctx, c, root); !writable {
+	if writable, err := showsWritable(); !writable {
 		return nil, err
 	}
 	return c, nil
 }
 
 // showsWritable reports whether the mount has an under-store that can be written.
-func (m *Mount) showsWritable(ctx context.Context, c Changer, root *client.Entry) (bool, error) {
-	if root.Writable {
-		return true, nil
+func (m *Mount) showsWritable(ctx context.Context, root *client.Entry) (bool, error) {
+	c, ok := m.client.(Changer)
+	if !ok || root.Writable {
+		return ok, nil
 	}
 	stores, err := c.ListUFS(ctx)
 	return slices.ContainsFunc(stores, func(s client.UFSMount) bool {
@@ -250,14 +252,14 @@ func (m *Mount) showsWritable(ctx context.Context, c Changer, root *client.Entry
 
 // hasACLs reports whether the kernel is to enforce them. It then asks for that of each file, so a mount
 // of read-only buckets goes without.
-func (m *Mount) hasACLs(ctx context.Context, root *client.Entry, writes bool) bool {
-	switch c, ok := m.client.(Changer); {
+func (m *Mount) hasACLs(root *client.Entry, writes bool, showsWritable func() (bool, error)) bool {
+	switch _, ok := m.client.(Changer); {
 	case !ok || m.cfg.NoACL || m.look.fileModeSet || m.look.dirModeSet:
 		return false
 	case writes || root.Inode() != nil:
 		return true
 	default:
-		writable, err := m.showsWritable(ctx, c, root)
+		writable, err := showsWritable()
 		return writable || err != nil
 	}
 }
@@ -265,11 +267,11 @@ func (m *Mount) hasACLs(ctx context.Context, root *client.Entry, writes bool) bo
 // forwardedLocks returns the kinds of locks that the kernel is to ask the mount for, as capabilities.
 // It keeps the others itself, by node. That does for files that nobody writes, and within one mount
 // for fcntl(2): an exclusive lock of that kind needs a descriptor that writes, and those share a node.
-func (m *Mount) forwardedLocks(ctx context.Context, root *client.Entry, writes bool) uint64 {
+func (m *Mount) forwardedLocks(writes bool, showsWritable func() (bool, error)) uint64 {
 	shared := lockerOf(&m.cfg, m.client) != nil
-	if c, ok := m.client.(Changer); shared && !writes && ok {
+	if _, ok := m.client.(Changer); shared && !writes && ok {
 		if shared = false; m.cfg.Write == WriteOff {
-			writable, err := m.showsWritable(ctx, c, root)
+			writable, err := showsWritable()
 			shared = writable || err != nil
 		}
 	}

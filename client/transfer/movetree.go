@@ -88,7 +88,8 @@ func (m *mover) contents(ctx context.Context, dir *client.Entry, to, record stri
 	o := client.MkdirOptions{Parents: true}
 	if dir.Attr != nil {
 		o.Attr.Mode = new(dir.Attr.Mode | 0o700) // the owner must be able to fill it
-		o.Attr.ACL, o.Attr.DefaultACL = dir.Attr.Known().ACL, dir.Attr.Known().DefaultACL
+		known := dir.Attr.Known()
+		o.Attr.ACL, o.Attr.DefaultACL = known.ACL, known.DefaultACL
 	}
 	if _, err := m.client.Mkdir(ctx, to, o); err != nil {
 		return err

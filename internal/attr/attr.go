@@ -30,7 +30,7 @@ type Attr struct {
 	// Indexed says that they come from the attribute index of a bucket, which only write-back can change.
 	// Unset is then as in Inode.
 	Indexed bool
-	// KeepsACLs says that it can have them.
+	// KeepsACLs says that its under-store has ACLs.
 	KeepsACLs bool
 	Unset     Unset
 }

@@ -61,7 +61,7 @@ func (n node) setACLs(a attributes, c attr.Change, isNew bool) (*uint32, error) 
 		// One that is equivalent to a mode removes the ACL, with no moment at which the group has the mask.
 		p := attr.Permissions{Mode: a.mode}.With(c)
 		if c.Mode, err = &p.Mode, set(attr.AccessXattr, cmp.Or(p.ACL, attr.ACLOf(p.Mode))); err == nil {
-			p.Mode = p.StatMode()
+			c.Mode = new(p.StatMode())
 		}
 	}
 	if c.DefaultACL != nil && a.is(unix.S_IFDIR) && err == nil {

@@ -20,7 +20,7 @@ func (s *Service) admitACLs(ctx context.Context, op *api.TreeOp) error {
 		changes = append(changes, adopted.GetAttr())
 	}
 	if slices.ContainsFunc(changes, func(a *api.AttrChange) bool { return len(a.GetAcl())+len(a.GetDefaultAcl()) > 0 }) ||
-		slices.ContainsFunc(append(op.GetSnapshot().GetAdd().GetNodes(), op.GetSnapshot().GetReplace()), hasACL) {
+		slices.ContainsFunc(op.GetSnapshot().GetAdd().GetNodes(), hasACL) || hasACL(op.GetSnapshot().GetReplace()) {
 		return s.UseFeature(ctx, feature.ACLs)
 	}
 	for _, a := range changes {

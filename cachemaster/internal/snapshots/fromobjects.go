@@ -218,10 +218,10 @@ func (w *objectWalk) noteAt(info ufs.Info, node *api.TreeNode) error {
 }
 
 func (w *objectWalk) takeLine(node *api.TreeNode, l *manifest.Line) {
-	n := node.GetInode()
+	n, a := node.GetInode(), l.Attr()
 	n.Mode, n.MtimeNs = l.Kind()|n.GetMode()&^syscall.S_IFMT, *cmp.Or(l.MTime, &n.MtimeNs)
-	tree.Inode{TreeInode: n}.Apply(l.Attr())
-	if node.Xattrs = wire.FromChange(l.Attr()).GetXattrs(); l.Link != "" {
+	tree.Inode{TreeInode: n}.Apply(a)
+	if node.Xattrs = wire.FromChange(a).GetXattrs(); l.Link != "" {
 		n.Target, n.Size, node.Origin = []byte(l.Link), int64(len(l.Link)), nil
 	}
 }
