@@ -123,6 +123,7 @@ type DraftRequest struct {
 	Inode         uint64 `protobuf:"varint,19,opt,name=inode,proto3" json:"inode,omitempty"`
 	Through       bool   `protobuf:"varint,20,opt,name=through,proto3" json:"through,omitempty"` // under write-back: the file goes straight to the under-store, and tag is the object's
 	Account       string `protobuf:"bytes,21,opt,name=account,proto3" json:"account,omitempty"`  // for whom a gateway writes, as in Rights
+	User          string `protobuf:"bytes,22,opt,name=user,proto3" json:"user,omitempty"`        // whose share of the limits on open files the draft takes
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -300,6 +301,13 @@ func (x *DraftRequest) GetThrough() bool {
 func (x *DraftRequest) GetAccount() string {
 	if x != nil {
 		return x.Account
+	}
+	return ""
+}
+
+func (x *DraftRequest) GetUser() string {
+	if x != nil {
+		return x.User
 	}
 	return ""
 }
@@ -629,7 +637,7 @@ var File_draft_proto protoreflect.FileDescriptor
 
 const file_draft_proto_rawDesc = "" +
 	"\n" +
-	"\vdraft.proto\x12\vmillrace.v1\x1a\fcommon.proto\"\xb1\x05\n" +
+	"\vdraft.proto\x12\vmillrace.v1\x1a\fcommon.proto\"\xc5\x05\n" +
 	"\fDraftRequest\x12$\n" +
 	"\x02op\x18\x01 \x01(\x0e2\x14.millrace.v1.DraftOpR\x02op\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\tR\x02id\x12\x19\n" +
@@ -655,7 +663,8 @@ const file_draft_proto_rawDesc = "" +
 	"single_put\x18\x12 \x01(\bR\tsinglePut\x12\x14\n" +
 	"\x05inode\x18\x13 \x01(\x04R\x05inode\x12\x18\n" +
 	"\athrough\x18\x14 \x01(\bR\athrough\x12\x18\n" +
-	"\aaccount\x18\x15 \x01(\tR\aaccount\x1a:\n" +
+	"\aaccount\x18\x15 \x01(\tR\aaccount\x12\x12\n" +
+	"\x04user\x18\x16 \x01(\tR\x04user\x1a:\n" +
 	"\fHeadersEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01\"\x97\x02\n" +

@@ -384,7 +384,8 @@ type OpenWriteRequest struct {
 	SeenIndex uint64                 `protobuf:"varint,4,opt,name=seen_index,json=seenIndex,proto3" json:"seen_index,omitempty"`
 	// Under write-back the file is going to be written through. The leader first waits for the
 	// uploads of all that was closed before, and then describes the under-store's own version.
-	Through       bool `protobuf:"varint,5,opt,name=through,proto3" json:"through,omitempty"`
+	Through       bool   `protobuf:"varint,5,opt,name=through,proto3" json:"through,omitempty"`
+	User          string `protobuf:"bytes,6,opt,name=user,proto3" json:"user,omitempty"` // with holder: whose share of the reservations it takes
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -452,6 +453,13 @@ func (x *OpenWriteRequest) GetThrough() bool {
 		return x.Through
 	}
 	return false
+}
+
+func (x *OpenWriteRequest) GetUser() string {
+	if x != nil {
+		return x.User
+	}
+	return ""
 }
 
 type OpenWriteReply struct {
@@ -1187,14 +1195,15 @@ const file_write_proto_rawDesc = "" +
 	"\n" +
 	"subscriber\x18\x02 \x01(\tR\n" +
 	"subscriber\"\x13\n" +
-	"\x11AwaitHoldersReply\"\x8d\x01\n" +
+	"\x11AwaitHoldersReply\"\xa1\x01\n" +
 	"\x10OpenWriteRequest\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\fR\x04path\x12\x16\n" +
 	"\x06holder\x18\x02 \x01(\tR\x06holder\x12\x14\n" +
 	"\x05fresh\x18\x03 \x01(\bR\x05fresh\x12\x1d\n" +
 	"\n" +
 	"seen_index\x18\x04 \x01(\x04R\tseenIndex\x12\x18\n" +
-	"\athrough\x18\x05 \x01(\bR\athrough\"\x8b\x01\n" +
+	"\athrough\x18\x05 \x01(\bR\athrough\x12\x12\n" +
+	"\x04user\x18\x06 \x01(\tR\x04user\"\x8b\x01\n" +
 	"\x0eOpenWriteReply\x12(\n" +
 	"\x05entry\x18\x01 \x01(\v2\x12.millrace.v1.EntryR\x05entry\x12\x19\n" +
 	"\bvalid_ms\x18\x02 \x01(\x03R\avalidMs\x12\x19\n" +

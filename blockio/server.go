@@ -55,7 +55,7 @@ func NewServer(cfg ServerConfig, id Identity, h Handler, log *slog.Logger, reg p
 	return &Server{
 		cfg: cfg, id: id, handler: h, toucher: toucher, recaller: recaller, guard: guard, log: log, metrics: newServerMetrics(reg),
 		drafts: drafts, describer: describer, prefetcher: prefetcher, referrer: referrer, writes: newWriteBuffers(),
-		conns:    fairshare.Connections(cfg.MaxConnections),
+		conns:    fairshare.Descriptors(cfg.MaxConnections),
 		requests: sync.Pool{New: func() any { return newRequest() }},
 		buffers:  sync.Pool{New: func() any { return new([copySize]byte) }},
 	}

@@ -17,6 +17,7 @@ import (
 	"millrace/durable"
 	"millrace/internal/access"
 	"millrace/internal/errs"
+	"millrace/internal/fairshare"
 	"millrace/internal/nspath"
 	"millrace/internal/vfs"
 	"millrace/tier"
@@ -119,6 +120,7 @@ func (w *Worker) Write(ctx context.Context, from blockio.Guest, head, data []byt
 	if err != nil {
 		return proto.Marshal(writes.Failure(err))
 	}
+	ctx = fairshare.WithUser(ctx, rights.ShareOf(in.GetUser()))
 	var reply *api.DraftReply
 	if w.goesToTree(ctx, to.Mount, in) {
 		reply, err = w.writeToTree(ctx, rights, to, in, data)

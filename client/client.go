@@ -25,7 +25,7 @@ type Client struct {
 	ahead         *readAhead
 	entries       *entryCache
 	invalidations *invalidations
-	writers       writers
+	writers       *writers
 	trees         *Trees
 	reporter      *reporter
 
@@ -45,7 +45,7 @@ func Dial(ctx context.Context, cfg Config, log *slog.Logger, reg prometheus.Regi
 		cfg.Version = moduleVersion()
 	}
 	id := rand.Text()
-	c := &Client{cfg: cfg, masters: leader.New(cfg.leaderConfig()), entries: newEntryCache(cfg.EntryCache), tasks: newTasks(ctx)}
+	c := &Client{cfg: cfg, masters: leader.New(cfg.leaderConfig()), entries: newEntryCache(cfg.EntryCache), writers: newWriters(), tasks: newTasks(ctx)}
 	c.router = route.New(cfg.routeConfig(), route.Deps{Masters: c.masters, Stat: c.currentVersion, Background: c.tasks.try, Log: log})
 	c.local = shortcircuit.New(cfg.descriptorLimit(), shortcircuit.Deps{Workers: c.router, Background: c.tasks.try, Log: log})
 	c.invalidations = &invalidations{id: id, name: cfg.Name, masters: c.masters, entries: c.entries, log: log}

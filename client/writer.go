@@ -23,6 +23,7 @@ import (
 // Abort or Abandon.
 type Writer struct {
 	c       *Client
+	user    string // whose share of the limits it takes
 	mount   uint64
 	inode   uint64          // 0 unless it was opened by Trees.OpenWriter
 	life    context.Context //nolint:containedctx // io.Writer has no other place for it
@@ -54,7 +55,7 @@ type Writer struct {
 	number     uint64     // of the last change that was sent
 	jumps      int        // to other offsets, since the last commit
 	filling    *chunk     // what is not sent yet; may be nil
-	sent       *chunk     // the one before it, until the worker has it; may be nil
+	sent       *chunk     // the one before it, if the worker may not have it; only read after await
 	sending    chan error // yields how that fared; nil if it is not under way
 }
 
@@ -118,13 +119,8 @@ func (w *Writer) writeAt(p []byte, off int64) (int, error) {
 		w.jumps++
 	}
 	for rest := p; len(rest) > 0; {
-		if k := w.filling; k != nil && (off < k.off || off > k.end() || off == k.off+blockio.MaxWriteData) {
-			if err := w.send(); err != nil {
-				return 0, w.end(err)
-			}
-		}
-		if w.filling == nil {
-			w.filling = w.c.writers.newChunk(off)
+		if err := w.prepareChunk(off, len(rest)); err != nil {
+			return 0, w.end(err)
 		}
 		k, at := w.filling, int(off-w.filling.off)
 		n := copy(k.data[at:cap(k.data)], rest)
@@ -138,19 +134,34 @@ func (w *Writer) writeAt(p []byte, off int64) (int, error) {
 	return len(p), nil
 }
 
-func (s *writers) newChunk(off int64) *chunk {
-	k, ok := s.chunks.Get().(*chunk)
-	if !ok {
-		k = &chunk{data: make([]byte, blockio.MaxWriteData)}
+// prepareChunk sees to it that the chunk which is filled has space at off, if possible for n bytes.
+func (w *Writer) prepareChunk(off int64, n int) error {
+	buffers := w.c.writers.buffers
+	if k := w.filling; k != nil {
+		if off >= k.off && off <= k.end() {
+			at := int(off - k.off)
+			if k.data = buffers.Grow(w.user, k.data, at+n); at < cap(k.data) {
+				return nil
+			}
+			n = max(n, at) // the next one is likely to be filled too
+		}
+		if err := w.send(); err != nil {
+			return err
+		}
 	}
-	k.off, k.data = off, k.data[:0]
-	return k
+	w.filling = &chunk{off, buffers.Grow(w.user, nil, n)}
+	return nil
 }
 
 func (w *Writer) dropChunk() {
-	if w.filling != nil {
-		w.c.writers.chunks.Put(w.filling)
-		w.filling = nil
+	w.release(w.filling)
+	w.filling = nil
+}
+
+// release gives back the memory of a chunk, which may be nil.
+func (w *Writer) release(k *chunk) {
+	if k != nil {
+		w.c.writers.buffers.Put(w.user, k.data)
 	}
 }
 
@@ -181,6 +192,9 @@ func (w *Writer) send() error {
 	r.Offset, w.filling, w.sent, w.sending = k.off, nil, k, sent
 	go func() { // await waits for it
 		_, err := d.ask(w.life, r, k.data)
+		if err == nil {
+			w.release(k)
+		}
 		sent <- err
 	}()
 	return nil
@@ -194,7 +208,6 @@ func (w *Writer) await() error {
 	if err := <-sent; err != nil {
 		return err
 	}
-	w.c.writers.chunks.Put(w.sent)
 	w.sent = nil
 	return nil
 }

@@ -309,7 +309,7 @@ func (w *Writer) keep(ctx context.Context) {
 	if r := w.reserved.Load(); r != nil {
 		ctx, cancel := context.WithTimeout(ctx, tellFor)
 		defer cancel()
-		_, _, err := w.c.openWrite(ctx, r.path, &api.OpenWriteRequest{Holder: r.holder}) // without it, the commit's condition decides
+		_, _, err := w.c.openWrite(ctx, r.path, &api.OpenWriteRequest{Holder: r.holder, User: w.user}) // without it, the commit's condition decides
 		if err == nil && w.reserved.Load() == nil {
 			w.giveUp(ctx, r)
 		}

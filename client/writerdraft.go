@@ -55,7 +55,7 @@ func (w *Writer) request(op api.DraftOp) (*draft, *api.DraftRequest) {
 		Op: op, Id: d.id, MountId: w.mount, Inode: w.inode, Path: []byte(w.path), Number: w.number, BaseLength: w.baseLength,
 		Hold: w.o.Pieces || w.nameless, SinglePut: w.o.SinglePut, Headers: make(map[string][]byte), Recover: w.o.Recover && !w.nameless,
 		Append: w.appended && !w.edited && w.depends && !w.o.Exclusive && w.o.IfVersion == "", Through: w.o.Through,
-		Account: access.AccountIn(w.life).Encode(),
+		Account: access.AccountIn(w.life).Encode(), User: w.user,
 	}
 	if r.GetRecover() {
 		r.Attr = wire.FromChange(w.attr)

@@ -51,6 +51,7 @@ func (w *Writer) end(why error) error {
 	}
 	w.draft.Store(nil)
 	w.dropChunk()
+	w.release(w.sent)
 	w.sent = nil
 	w.unreserve()
 	w.setEntry(w.Entry()) // which is held no longer

@@ -2,162 +2,58 @@ package client
 
 import (
 	"context"
-	"crypto/rand"
 	"errors"
 	"fmt"
 	"maps"
+	"os"
 	"slices"
 	"sync"
+	"syscall"
 	"time"
 
 	"golang.org/x/sync/errgroup"
 
-	"millrace/api"
+	"millrace/client/internal/writebuf"
 	"millrace/internal/errs"
+	"millrace/internal/fairshare"
+	"millrace/internal/hostmem"
 	"millrace/internal/wait"
 )
 
 const (
 	// maxWriters bounds the open writers of a client, each of which has up to two chunks.
-	maxWriters = 4096
+	maxWriters = 1 << 14
+	// Their buffers may take one part in bufferShare of the memory, within these bounds.
+	bufferShare            = 16
+	minBuffers, maxBuffers = 64 << 20, 4 << 30
+	// maxParallel bounds the writers that are kept alive or ended at a time.
+	maxParallel = 256
 	// keepEvery is how often workers and the leader hear that a writer is still there.
 	keepEvery = 15 * time.Second
 )
 
-// WriteOptions say how a file is opened for writing. With the zero value the file begins
-// empty, and replaces whatever the path has when it is closed.
-type WriteOptions struct {
-	// Keep begins with the bytes that the file has, if there is one. Sync and Close are
-	// ErrStale if somebody else has replaced them meanwhile. Write appends.
-	Keep bool
-	// Exclusive wants the name to be free, now and at the first commit: else ErrExists.
-	// Until then the name is reserved against other exclusive writers.
-	Exclusive bool
-	// IfVersion is the Entry.Tag that the file must have at the first commit: else ErrStale.
-	IfVersion string
-	// MissingIn is the directory in which the caller has just found no such name. Unless
-	// Keep or Exclusive is set too, that saves the question to a master.
-	MissingIn *Entry
-	// Pieces says that the writer is going to be ended by CloseAs, so that nothing is
-	// uploaded before.
-	Pieces bool
-	// SinglePut sends the file to S3 in one request when it is closed, so that its ETag is that
-	// of a PUT. If the worker runs out of space for drafts, it is uploaded in parts all the same.
-	SinglePut bool
-	// Attr is set on the file, where the under-store keeps attributes.
-	Attr AttrChange
-	// Headers are kept by object stores: "content-type", "x-amz-meta-NAME" and their like,
-	// in lower case.
-	Headers map[string]string
-	// Recover has the worker keep for a day what was written and is not stored in the end,
-	// unless the writer is aborted; see RecoveryFiles. It is for writers whose errors may
-	// reach nobody, as those of a mount. Native under-stores keep nothing for it.
-	Recover bool
-	// Through sends the file straight to an under-store with write-back, so that its conditions also
-	// exclude writers outside the cluster. The open first waits, as long as its context lasts, for the
-	// uploads of all that was closed before; a conditional commit does so again, for Config.RetryFor. In
-	// other under-stores it has no effect.
-	Through bool
-}
-
 // writers are the open writers of a client.
 type writers struct {
-	chunks sync.Pool // *chunk
+	slots   *fairshare.Slots // one for each of open
+	buffers *writebuf.Pool
 
 	mu   sync.Mutex
 	open map[*Writer]struct{}
 }
 
-// Create begins a file that replaces whatever path has when it is closed. ctx is as in
-// OpenWriter.
-func (c *Client) Create(ctx context.Context, path string) (*Writer, error) {
-	return c.OpenWriter(ctx, path, WriteOptions{})
+func newWriters() *writers {
+	memory, _ := hostmem.Read() // if it is unknown, the minimum counts
+	budget := min(max(memory.Total/bufferShare, minBuffers), maxBuffers)
+	return &writers{slots: fairshare.New(maxWriters), buffers: writebuf.New(budget), open: make(map[*Writer]struct{})}
 }
 
-// OpenWriter opens a file for writing. ctx covers the writer's whole life: when it ends,
-// what is not committed is discarded, or kept for recovery.
-func (c *Client) OpenWriter(ctx context.Context, path string, o WriteOptions) (*Writer, error) {
-	path, err := clean("write", path)
-	if err != nil {
-		return nil, err
+// userOf returns the user for whom a mount or gateway writes, or else that of this process.
+func userOf(ctx context.Context) string {
+	if user := fairshare.UserIn(ctx); user != "" {
+		return user
 	}
-	w := &Writer{c: c, path: path, o: o, attr: o.Attr, depends: o.Keep, changed: true}
-	if err := w.look(ctx); err != nil {
-		return nil, errs.WrapOnce(err, "write", path)
-	}
-	return w.begin(ctx)
+	return fairshare.UID(os.Geteuid())
 }
-
-// begin starts the life of a writer that knows its file.
-func (w *Writer) begin(ctx context.Context) (*Writer, error) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.life, w.cancel = context.WithCancel(ctx)
-	w.unwatch = context.AfterFunc(ctx, w.Abandon)
-	if err := w.c.enterWriter(w); err != nil {
-		return nil, w.end(err)
-	}
-	w.setEntry(w.Entry())
-	return w, nil
-}
-
-// setEntry enters the version that the writer goes on from. The session holds one of a write-back tree,
-// whose tag would mean nothing once it has left that.
-func (w *Writer) setEntry(e *Entry) {
-	w.entry.Store(e)
-	if e != nil && (!e.WriteBack || w.inode != 0 || w.err != nil) {
-		e = nil
-	}
-	if e != nil {
-		w.c.trees.hold(e, 1)
-	}
-	if w.held != nil {
-		w.c.trees.hold(w.held, -1)
-	}
-	w.held = e
-}
-
-// look finds out what the path has, and reserves the name of an exclusive writer.
-func (w *Writer) look(ctx context.Context) error {
-	fresh := w.o.Keep || w.o.IfVersion != ""
-	if dir := w.o.MissingIn; dir != nil && dir.Writable && dir.MountID != 0 && !fresh && !w.o.Exclusive && !w.o.Through {
-		w.mount = dir.MountID
-		return nil
-	}
-	var holder string
-	if w.o.Exclusive {
-		if w.o.IfVersion != "" {
-			return errs.E(errs.Invalid, "", "", errors.New("a file cannot both be missing and have a version"))
-		}
-		holder, fresh = rand.Text(), false
-		w.reserved.Store(&reservation{w.path, holder})
-	}
-	e, reply, err := w.c.awaitOpenWrite(ctx, w.path, &api.OpenWriteRequest{Holder: holder, Fresh: fresh, Through: w.o.Through})
-	w.entry.Store(e)
-	w.treeTag = string(reply.GetTreeTag())
-	switch {
-	case err != nil:
-		return err
-	case w.o.IfVersion != "" && (e == nil || e.Tag != w.wantedTag()):
-		return errs.Stale
-	case w.o.Keep && e != nil:
-		w.baseLength, w.changed = e.Size, false
-		w.size.Store(e.Size)
-	}
-	w.mount = reply.GetMountId()
-	return nil
-}
-
-// wantedTag returns the condition IfVersion as the target of the commit knows that version.
-func (w *Writer) wantedTag() string {
-	if e := w.Entry(); e != nil && w.treeTag != "" && w.o.IfVersion == w.treeTag {
-		return e.Tag
-	}
-	return w.o.IfVersion
-}
-
-// reservation is a name that the leader keeps for an exclusive writer.
-type reservation struct{ path, holder string }
 
 func (c *Client) enterWriter(w *Writer) error {
 	c.writers.mu.Lock()
@@ -165,19 +61,25 @@ func (c *Client) enterWriter(w *Writer) error {
 	switch {
 	case c.tasks.closed.Load():
 		return errs.E(errs.Invalid, "", "", errors.New("the client is closed"))
-	case len(c.writers.open) == maxWriters:
-		return errs.E(errs.Busy, "", "", fmt.Errorf("%d files are open for writing", maxWriters)).WithHint("close some")
-	case c.writers.open == nil:
-		c.writers.open = make(map[*Writer]struct{})
+	case !c.writers.slots.TryAcquire(w.user):
+		return c.writers.tooMany(w.user)
 	}
 	c.writers.open[w] = struct{}{}
 	return nil
 }
 
+func (s *writers) tooMany(user string) error {
+	return errs.E(errs.Busy, "", "", fmt.Errorf("%w: %s is writing %d, and all users share %d", syscall.EMFILE, user, s.slots.Held(user), maxWriters)).
+		WithHint("close some")
+}
+
 func (s *writers) leave(w *Writer) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	delete(s.open, w)
+	if _, ok := s.open[w]; ok {
+		delete(s.open, w)
+		s.slots.Release(w.user)
+	}
 }
 
 // each calls f for all, many at a time.
@@ -186,7 +88,7 @@ func (s *writers) each(f func(*Writer)) {
 	all := slices.Collect(maps.Keys(s.open))
 	s.mu.Unlock()
 	var g errgroup.Group
-	g.SetLimit(maxWriters / 16)
+	g.SetLimit(maxParallel)
 	for _, w := range all {
 		g.Go(func() error { f(w); return nil })
 	}

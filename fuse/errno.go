@@ -93,6 +93,8 @@ func (l *faultLog) status(op, name string, err error) gofuse.Status {
 	errno := Errno(errs.KindOf(err))
 	if errors.Is(err, syscall.EFBIG) {
 		errno = syscall.EFBIG
+	} else if errno == syscall.EBUSY && errors.Is(err, syscall.EMFILE) {
+		errno = syscall.EMFILE
 	}
 	if needsOperator(op, errno) && l.begins(fault{errno, path.Dir(name)}, time.Now()) {
 		l.log.Warn("programs get errors",

@@ -70,7 +70,7 @@ func (w *writable) truncate(n *node, in *gofuse.SetAttrIn) gofuse.Status {
 	if o, ok := w.files.get(in.Fh); ok && o.draft != nil {
 		return resize(o.draft)
 	}
-	d, status := w.hold(n, in.Pid, in.Size == 0)
+	d, status := w.hold(n, &in.Caller, in.Size == 0)
 	if status != gofuse.OK {
 		return status
 	}

@@ -10,6 +10,7 @@ import (
 
 	"millrace/client"
 	"millrace/internal/errs"
+	"millrace/internal/fairshare"
 )
 
 // source is where the bytes of an open node are, when they are not in the version that
@@ -187,7 +188,7 @@ func (w *writable) readLocal(r reading) bool {
 // preserve has a worker keep the bytes of a file through remove, as a draft without a
 // name. Where it cannot, the file is removed all the same, and its readers may get ESTALE.
 func (w *writable) preserve(r reading, remove func() error) error {
-	writer, err := w.changer.OpenWriter(w.req.life, r.node.path(), client.WriteOptions{Keep: true})
+	writer, err := w.changer.OpenWriter(fairshare.WithUser(w.req.life, "readers of removed files"), r.node.path(), client.WriteOptions{Keep: true})
 	if err != nil {
 		return remove()
 	}

@@ -93,6 +93,9 @@ func (t *treeFS) create(in *gofuse.CreateIn, name string, out *gofuse.CreateOut,
 	makeFile func(open bool) (*client.Entry, gofuse.Status), find func() (*client.Entry, error),
 ) gofuse.Status {
 	back, flags := t.sent.arrived(in.Pid, name, 0), in.Flags&^syscall.O_TRUNC
+	if err := t.trees.CheckWriterLimit(forUser(t.writing, in.Uid)); err != nil && writes(flags) { // or an empty file would be left
+		return t.fs.faults.status("create", join(t.pathOf(in.NodeId), name), err)
+	}
 	e, status := makeFile(writes(flags))
 	made := status == gofuse.OK
 	if status == gofuse.Status(syscall.EEXIST) && in.Flags&syscall.O_EXCL == 0 { // another host was faster
@@ -268,13 +271,10 @@ func (t *treeFS) advance(n *treeNode, e *client.Entry) error {
 		return err
 	}
 	if d := n.open.draft; d != nil && d.Entry() != e {
-		w, err := t.trees.OpenWriter(t.writing, e)
-		if err != nil {
+		if err := t.trees.ResetWriter(d.Writer, e); err != nil {
 			_ = file.Close() // it was not read
 			return err
 		}
-		d.Abort()
-		d.Writer = w
 	}
 	if n.open.file != nil {
 		_ = n.open.file.Close() // it was only read

@@ -49,7 +49,7 @@ func (t *treeFS) enterLive(o *openFile, by *gofuse.Caller, flags uint32, fence u
 		return nil
 	}
 	if n.open.draft == nil {
-		w, err := t.trees.OpenWriter(t.writing, n.version)
+		w, err := t.trees.OpenWriter(forUser(t.writing, by.Uid), n.version)
 		if err != nil {
 			return err
 		}

@@ -11,11 +11,17 @@ import (
 	"millrace/client"
 	"millrace/fuse/internal/pathlock"
 	"millrace/internal/errs"
+	"millrace/internal/fairshare"
 )
 
 // releaseTimeout is how long a change waits for the RELEASE of a reader, who may have
 // closed the file already, before it provides for that reader.
 const releaseTimeout = 10 * time.Millisecond
+
+// forUser returns the context of a writer that counts towards a user's share of open files.
+func forUser(ctx context.Context, uid uint32) context.Context {
+	return fairshare.WithUser(ctx, fairshare.UID(int(uid)))
+}
 
 func (w *writable) Open(cancel <-chan struct{}, in *gofuse.OpenIn, out *gofuse.OpenOut) gofuse.Status {
 	n := w.table.get(in.NodeId)
@@ -27,7 +33,7 @@ func (w *writable) Open(cancel <-chan struct{}, in *gofuse.OpenIn, out *gofuse.O
 		return w.openToRead(cancel, n, in, out)
 	}
 	defer w.lockPath(pathlock.Change, target{node: n}).Unlock()
-	d, status := w.hold(n, in.Pid, emptied)
+	d, status := w.hold(n, &in.Caller, emptied)
 	if status != gofuse.OK {
 		return status
 	}
@@ -88,7 +94,7 @@ func (w *writable) watchDraft(n *node, out *gofuse.OpenOut) bool {
 
 // hold returns the draft of a node, which lasts until letGo. If the path's writing node
 // is another one, the thread is sent to look it up. The caller holds the path lock.
-func (w *writable) hold(n *node, pid uint32, emptied bool) (*draft, gofuse.Status) {
+func (w *writable) hold(n *node, by *gofuse.Caller, emptied bool) (*draft, gofuse.Status) {
 	v, _ := w.table.state(n)
 	d := v.draft
 	switch {
@@ -100,7 +106,7 @@ func (w *writable) hold(n *node, pid uint32, emptied bool) (*draft, gofuse.Statu
 	default:
 		if d = w.table.draftAt(n.path(), false); d == nil {
 			var err error
-			if d, err = w.beginDraft(n, emptied); errs.KindOf(err) == errs.NotFound {
+			if d, err = w.beginDraft(n, by.Uid, emptied); errs.KindOf(err) == errs.NotFound {
 				w.invalidate(n.path())
 				return nil, again
 			} else if err != nil {
@@ -109,10 +115,10 @@ func (w *writable) hold(n *node, pid uint32, emptied bool) (*draft, gofuse.Statu
 		}
 	}
 	if d.node != n {
-		w.expect(d, pid)
+		w.expect(d, by.Pid)
 		return nil, again
 	}
-	if !d.arrived(func(x *expectation) bool { return x.pid == pid }) {
+	if !d.arrived(func(x *expectation) bool { return x.pid == by.Pid }) {
 		d.holds.Add(1)
 	}
 	d.closing.Store(false)
@@ -129,11 +135,11 @@ func (w *writable) hold(n *node, pid uint32, emptied bool) (*draft, gofuse.Statu
 
 // beginDraft gives the path of an existing file a writing node: n itself, unless
 // somebody reads it.
-func (w *writable) beginDraft(n *node, emptied bool) (*draft, error) {
+func (w *writable) beginDraft(n *node, uid uint32, emptied bool) (*draft, error) {
 	v, _ := w.table.state(n)
 	alone := v.size == 0 || w.pass.awaitClose(w.req.life, n, releaseTimeout)
 	// A thread that is sent to another node may never arrive, and then has emptied nothing.
-	writer, err := w.changer.OpenWriter(w.req.life, n.path(), client.WriteOptions{Keep: !emptied || !alone, Recover: true})
+	writer, err := w.changer.OpenWriter(forUser(w.req.life, uid), n.path(), client.WriteOptions{Keep: !emptied || !alone, Recover: true})
 	if err != nil {
 		return nil, err
 	}
@@ -194,7 +200,7 @@ func (w *writable) Create(_ <-chan struct{}, in *gofuse.CreateIn, name string, o
 		return status
 	}
 	defer w.lockPath(pathlock.Change, at).Unlock()
-	d, status := w.create(at, in.Flags, w.firstAttr(at.node, in.Owner, newMode{typeFile | in.Mode, in.Umask}))
+	d, status := w.create(at, in.Uid, in.Flags, w.firstAttr(at.node, in.Owner, newMode{typeFile | in.Mode, in.Umask}))
 	if status != gofuse.OK {
 		return status
 	}
@@ -206,7 +212,7 @@ func (w *writable) Create(_ <-chan struct{}, in *gofuse.CreateIn, name string, o
 
 // create begins a file that the kernel found missing, and holds its draft. The kernel has
 // locked the directory, so a master is asked only where the flags need it.
-func (w *writable) create(at target, flags uint32, attr client.AttrChange) (*draft, gofuse.Status) {
+func (w *writable) create(at target, uid, flags uint32, attr client.AttrChange) (*draft, gofuse.Status) {
 	p := at.path()
 	if w.table.draftAt(p, false) != nil {
 		return nil, again
@@ -216,7 +222,7 @@ func (w *writable) create(at target, flags uint32, attr client.AttrChange) (*dra
 		MissingIn: parent.Entry, Exclusive: flags&syscall.O_EXCL != 0, Keep: flags&(syscall.O_EXCL|syscall.O_TRUNC) == 0, Attr: attr,
 		Recover: true,
 	}
-	writer, err := w.changer.OpenWriter(w.req.life, p, o)
+	writer, err := w.changer.OpenWriter(forUser(w.req.life, uid), p, o)
 	if err != nil {
 		return nil, w.refused("create", p, err)
 	}
@@ -250,7 +256,7 @@ func (w *writable) Mknod(_ <-chan struct{}, in *gofuse.MknodIn, name string, out
 		return w.unsupported("mknod", at.path(), "the mount has no devices, pipes or sockets", gofuse.EPERM)
 	}
 	defer w.lockPath(pathlock.Change, at).Unlock()
-	d, status := w.create(at, syscall.O_EXCL, w.firstAttr(at.node, in.Owner, newMode{in.Mode, in.Umask}))
+	d, status := w.create(at, in.Uid, syscall.O_EXCL, w.firstAttr(at.node, in.Owner, newMode{in.Mode, in.Umask}))
 	if status != gofuse.OK {
 		return status
 	}

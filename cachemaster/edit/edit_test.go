@@ -17,6 +17,7 @@ import (
 	"millrace/cachemaster/namespace"
 	"millrace/internal/attr"
 	"millrace/internal/errs"
+	"millrace/internal/fairshare"
 	"millrace/internal/testenv"
 	"millrace/ufs"
 	"millrace/ufs/localfs"
@@ -379,6 +380,23 @@ func TestReservations(t *testing.T) {
 	r.want(r.reserve("/w/e/x", "bob"), nil)
 	r.reserved.now = func() time.Time { return time.Now().Add(reservedFor) }
 	r.want(r.reserve("/w/e/x", "ann"), nil)
+}
+
+func TestOneUsersReservationsLeaveSomeForOthers(t *testing.T) {
+	r := localRig(t)
+	r.reserved.slots = fairshare.New(1)
+	reserve := func(user, p string) error {
+		_, err := r.Open(fairshare.WithUser(t.Context(), user), p, "holder", false)
+		return err
+	}
+	r.want(reserve("ann", "/w/a"), nil)
+	r.want(reserve("ann", "/w/b"), errs.Busy)
+	r.want(reserve("bob", "/w/b"), nil)
+	r.want(reserve("ann", "/w/a"), nil) // a renewal
+	r.put("/w/a")
+	r.want(reserve("ann", "/w/c"), nil)
+	r.reserved.now = func() time.Time { return time.Now().Add(reservedFor) }
+	r.want(reserve("ann", "/w/d"), nil)
 }
 
 func TestOneGetsAName(t *testing.T) {

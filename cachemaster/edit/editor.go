@@ -10,6 +10,7 @@ import (
 
 	"millrace/cachemaster/namespace"
 	"millrace/internal/errs"
+	"millrace/internal/fairshare"
 	"millrace/ufs"
 )
 
@@ -55,7 +56,7 @@ func New(ns *namespace.Namespace, stores *namespace.Stores, now func() time.Time
 	bases, _ := lru.New[string, string](maxBases)
 	return &Editor{
 		ns: ns, stores: stores, tell: tell, touch: func([]string) {}, made: func([]string) {}, outcomes: outcomes, bases: bases,
-		reserved: reservations{now: now, names: make(map[string]reservation)},
+		reserved: reservations{now: now, slots: fairshare.New(maxReservations), names: make(map[string]reservation)},
 	}
 }
 

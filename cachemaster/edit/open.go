@@ -8,6 +8,7 @@ import (
 	"millrace/cachemaster/namespace"
 	"millrace/internal/changes"
 	"millrace/internal/errs"
+	"millrace/internal/fairshare"
 	"millrace/ufs"
 )
 
@@ -29,7 +30,7 @@ func (e *Editor) Open(ctx context.Context, p, holder string, fresh bool) (*names
 	// The reservation comes before the lookup, and Committed goes the other way around, so
 	// that of an earlier writer either the reservation or the file is seen.
 	renewal := e.reserved.has(p)
-	if err := e.reserved.take(p, holder); err != nil {
+	if err := e.reserved.take(p, holder, fairshare.UserIn(ctx)); err != nil {
 		return nil, err
 	}
 	f, err := e.open(ctx, p, true, fresh)

@@ -29,7 +29,7 @@ func (s *Service) commit(ctx context.Context, r request, data []byte) outcome {
 	if wanted <= 0 {
 		return outcome{err: errPending} // a writer who is still there learns the time from the reply
 	}
-	d, err := s.find(r.GetId(), true)
+	d, err := s.find(ctx, r.GetId(), true)
 	if err != nil {
 		if o, ok := s.outcomes.Get(r.GetId()); ok {
 			return o

@@ -39,16 +39,17 @@ type draft struct {
 	revived   *kept // the file of the recovery directory that it has taken
 	uncertain bool  // it has failed, but the under-store may have had it
 
-	mu   sync.Mutex     // held by a request; whoever ends the draft waits for it once
-	file *durable.Draft // nil before the first change
+	mu    sync.Mutex     // held by a request; whoever ends the draft waits for it once
+	file  *durable.Draft // nil before the first change
+	share *share
 
 	done chan struct{} // closed when the outcome is known
 	outcome
 }
 
 // newDraft enters a draft. mu is held.
-func (s *Service) newDraft(id string) *draft {
-	d := &draft{s: s, id: id, name: id, done: make(chan struct{})}
+func (s *Service) newDraft(id string, share *share) *draft {
+	d := &draft{s: s, id: id, name: id, share: share, done: make(chan struct{})}
 	d.life, d.transfer = s.sender.NewTransfer(context.Background())
 	d.parts.d = d
 	s.drafts[id] = d
@@ -82,6 +83,9 @@ func (d *draft) change(r request, data []byte) (err error) {
 		d.remove() // its first change was cut off or refused, and may have had another base
 	}
 	if d.file == nil {
+		if err := d.share.useDisk(); err != nil {
+			return err
+		}
 		if d.file, err = d.s.disk.Create(d.id, r.GetBaseLength(), noteOf(r, ufs.Upload{}).bytes()); err != nil {
 			return err
 		}
@@ -175,6 +179,7 @@ func (d *draft) end(last func() outcome) bool {
 		d.parts.abort(d.life)
 		d.mu.Lock()
 		d.remove()
+		d.share.release()
 		d.mu.Unlock()
 
 		d.s.mu.Lock()

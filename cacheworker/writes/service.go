@@ -21,13 +21,13 @@ import (
 	"millrace/cacheworker/internal/sender"
 	"millrace/durable"
 	"millrace/internal/errs"
+	"millrace/internal/fairshare"
 	"millrace/internal/gopool"
 	"millrace/internal/wait"
 	"millrace/ufs"
 )
 
 const (
-	maxDrafts      = 4096
 	maxInMemory    = 256     // small files whose commits are under way
 	maxOutcomes    = 1 << 14 // that are remembered for a writer who asks again
 	maxFailure     = 2048    // bytes of its text
@@ -129,6 +129,7 @@ type Service struct {
 	metrics  *metrics
 	notifier *notifier
 	recovery recovery
+	limits   limits
 	left     []*draft // by the last run
 	// spareSpace is up to where the disk may be filled by writes that their sender can do
 	// without, and by files of the recovery directory that others need the space of.
@@ -152,7 +153,7 @@ func New(disk durable.Config, stall time.Duration, host Host, log *slog.Logger, 
 	s := &Service{
 		host: host, sender: senderOf(host, stall), log: log, notifier: newNotifier(leaderOf(host)), running: gopool.New(idleGoroutines),
 		buffers: sync.Pool{New: func() any { return new([blockio.MaxWriteData]byte) }},
-		drafts:  make(map[string]*draft), spareSpace: disk.Capacity / 2,
+		drafts:  make(map[string]*draft), limits: newLimits(), spareSpace: disk.Capacity / 2,
 		recovery: recovery{log: log, files: make(map[string]*kept)},
 	}
 	s.outcomes, _ = lru.New[string, outcome](maxOutcomes) // fails for a size below one only
@@ -164,7 +165,7 @@ func New(disk durable.Config, stall time.Duration, host Host, log *slog.Logger, 
 			s.recover(f)
 			continue
 		}
-		d := s.newDraft(state.ID)
+		d := s.newDraft(state.ID, nil)
 		d.adopt(f, parseNote(state.Note))
 		s.left = append(s.left, d)
 		d.expires.Extend(recoveredLife) // also of a lost one, which may have been committed
@@ -266,7 +267,7 @@ func (s *Service) do(ctx context.Context, r request, data []byte, reply *api.Dra
 		reply.Entry, reply.Part = o.entry, o.part
 		return o.err
 	case api.DraftOp_DRAFT_OP_KEEP:
-		_, err = s.find(r.GetId(), false)
+		_, err = s.find(ctx, r.GetId(), false)
 		return err
 	case api.DraftOp_DRAFT_OP_DISCARD:
 		return s.discard(ctx, r, data)
@@ -283,7 +284,7 @@ func (s *Service) Has(id string) bool {
 }
 
 // find returns a draft that has not ended, and notes that its writer is there.
-func (s *Service) find(id string, create bool) (*draft, error) {
+func (s *Service) find(ctx context.Context, id string, create bool) (*draft, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	d := s.drafts[id]
@@ -293,17 +294,19 @@ func (s *Service) find(id string, create bool) (*draft, error) {
 	case d != nil:
 	case !create || s.outcomes.Contains(id):
 		return nil, durable.ErrLost
-	case len(s.drafts) >= maxDrafts:
-		return nil, errs.E(errs.NoSpace, "", "", fmt.Errorf("the worker has %d files open for writing", maxDrafts)).WithHint("close some")
 	default:
-		d = s.newDraft(id)
+		share, err := s.limits.admit(fairshare.UserIn(ctx))
+		if err != nil {
+			return nil, err
+		}
+		d = s.newDraft(id, share)
 	}
 	d.expires.Extend(idleLife)
 	return d, nil
 }
 
 func (s *Service) change(ctx context.Context, r request, data []byte) error {
-	d, err := s.find(r.GetId(), r.GetNumber() == 1)
+	d, err := s.find(ctx, r.GetId(), r.GetNumber() == 1)
 	if err != nil {
 		return err
 	}
@@ -315,7 +318,7 @@ func (s *Service) change(ctx context.Context, r request, data []byte) error {
 
 // discard ends a draft. A writer that wants it kept is answered when it is, or after a moment.
 func (s *Service) discard(ctx context.Context, r request, data []byte) error {
-	d, err := s.find(r.GetId(), true) // so that a request which it overtook finds it ended
+	d, err := s.find(ctx, r.GetId(), true) // so that a request which it overtook finds it ended
 	if err != nil {
 		return err
 	}
@@ -345,7 +348,7 @@ func (s *Service) read(ctx context.Context, r request, p []byte) error {
 		_, err := base.ReadAt(p, r.GetOffset())
 		return err
 	}
-	d, err := s.find(r.GetId(), false)
+	d, err := s.find(ctx, r.GetId(), false)
 	if err != nil {
 		return err
 	}

@@ -24,6 +24,7 @@ import (
 	"millrace/cacheworker/internal/sender"
 	"millrace/durable"
 	"millrace/internal/errs"
+	"millrace/internal/fairshare"
 	"millrace/internal/vfs"
 	"millrace/internal/wait"
 	"millrace/ufs"
@@ -42,6 +43,7 @@ type rig struct {
 	s        *Service
 	disk     *vfs.FaultyFS
 	dir      string
+	user     string // of the requests
 	store    ufs.Store
 	delay    time.Duration
 	hung     bool                   // the delay does not end with the context
@@ -137,7 +139,7 @@ func (*rig) LoadLater(*block.Ticket) {}
 func (r *rig) once(name string, in *api.DraftRequest, data string) error {
 	in = proto.CloneOf(in) // the service keeps it
 	in.Id, in.Path = cmp.Or(in.GetId(), strings.Repeat(name, 16)), []byte("/"+name)
-	reply, err := r.s.Do(r.t.Context(), Target{&api.UFSMount{Id: 1, BlockSize: block.DefaultBlockSize}, name}, in, []byte(data))
+	reply, err := r.s.Do(fairshare.WithUser(r.t.Context(), r.user), Target{&api.UFSMount{Id: 1, BlockSize: block.DefaultBlockSize}, name}, in, []byte(data))
 	switch {
 	case reply.GetPending():
 		return errPending

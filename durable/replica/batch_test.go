@@ -70,14 +70,19 @@ func (s *slowStream) Recv() (*api.ReplicateReply, error) {
 	return &api.ReplicateReply{Synced: s.length}, nil
 }
 
+func newPairedNode(t *testing.T, others *pair) *Node {
+	t.Helper()
+	return New(Config{
+		Worker: "w1", Store: segment.NewStore(vfs.OS(), t.TempDir()), CheckDisk: func() error { return nil }, Leader: others, Stall: testStall,
+		Dial: func(*api.ReplicaPlace) (api.ReplicaServiceClient, error) { return others, nil }, Log: slog.New(slog.DiscardHandler),
+	})
+}
+
 // commitAfterLoss writes a batch while the secondary fails, and commits it.
 func commitAfterLoss(t *testing.T, size int64, recovers bool) error {
 	t.Helper()
 	others := &pair{}
-	n := New(Config{
-		Worker: "w1", Store: segment.NewStore(vfs.OS(), t.TempDir()), CheckDisk: func() error { return nil }, Leader: others, Stall: testStall,
-		Dial: func(*api.ReplicaPlace) (api.ReplicaServiceClient, error) { return others, nil }, Log: slog.New(slog.DiscardHandler),
-	})
+	n := newPairedNode(t, others)
 	defer n.tasks.Close()
 	b, data := n.NewBatch(1), make([]byte, block.MaxRecord)
 	defer b.Release()
@@ -108,5 +113,29 @@ func TestRewriteEndsIfNoSegmentGetsAQuorum(t *testing.T) {
 		if err := commitAfterLoss(t, 1, false); !errors.Is(err, errs.Unavailable) {
 			t.Errorf("got %v, want %v", err, errs.Unavailable)
 		}
+	})
+}
+
+func TestWritersShareASegmentWhileTooManyAreOpen(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		n := newPairedNode(t, &pair{})
+		defer n.tasks.Close()
+		for range maxOpen {
+			_, err := n.NewBatch(1).take(t.Context(), true)
+			must.OK(t, err)
+		}
+		b := n.NewBatch(1)
+		defer b.Release()
+		for _, idle := range []time.Duration{0, idlePool} {
+			time.Sleep(idle)
+			n.holds.retireStale()
+			synctest.Wait()
+			must.OK(t, b.Write(t.Context(), 1, b.Bytes(), make([]byte, block.MaxRecord)))
+			if own := b.own != nil; own != (idle > 0) {
+				t.Errorf("the others were idle for %v; it has a segment of its own: %v", idle, own)
+			}
+		}
+		must.OK(t, b.Commit(t.Context(), func([]*api.TreeSynced) ([]uint64, error) { return nil, nil }))
 	})
 }

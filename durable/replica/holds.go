@@ -16,6 +16,9 @@ import (
 const (
 	// allocated is how many segments a worker asks for at a time. It asks again when a quarter is left.
 	allocated = 32
+	// maxOpen is from how many open segments on writers use the shared one. Each takes a descriptor on
+	// all of its workers.
+	maxOpen = 512
 	// idlePool is after how long without a write the segments of a pool are sealed, so that they
 	// can be freed.
 	idlePool = 3 * time.Second
@@ -63,7 +66,7 @@ type holds struct {
 	toSeal []uint64
 }
 
-// take returns a segment for a batch, which calls put: a new one of its own, or the shared one.
+// take returns a segment for a batch, which calls put: the shared one, or if it wants and may, a new one of its own.
 func (o *holds) take(ctx context.Context, use purpose, own bool) (*primary, error) {
 	for {
 		p, asking, err := o.tryTake(use, own) //nolint:contextcheck // an allocation outlasts the request
@@ -97,6 +100,7 @@ func (o *holds) tryTake(use purpose, own bool) (_ *primary, await *allocation, _
 	if v.used = time.Now(); o.outdated(v) {
 		o.empty(v)
 	}
+	own = use.compaction || own && len(o.open) < maxOpen
 	if p := v.shared; !own && p != nil && !p.retired {
 		p.users++
 		return p, nil, nil
@@ -132,7 +136,7 @@ func (o *holds) begin(use purpose, v *pool, own bool) (*primary, error) {
 		o.toSeal = append(o.toSeal, next.GetSegment())
 		return nil, err
 	}
-	if p.users, o.open[p] = 1, true; !own {
+	if p.users, p.own, o.open[p] = 1, own, true; !own {
 		v.shared = p
 	}
 	return p, nil
@@ -228,6 +232,13 @@ func (o *holds) retireStale() {
 		if v.confirmed = time.Now(); v.asking == nil && (time.Since(v.used) >= idlePool || o.outdated(v)) {
 			o.empty(v)
 			delete(o.pools, use)
+		}
+	}
+	if len(o.open) >= maxOpen { // idle writers make way for busy ones
+		for p := range o.open {
+			if p.own && !p.compaction && p.isIdle() {
+				o.retireLocked(p)
+			}
 		}
 	}
 }

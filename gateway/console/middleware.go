@@ -70,7 +70,7 @@ func (s *Server) asCaller(h handler) handler {
 			return statusError{errs.E(errs.Permission, "", "", err), http.StatusUnauthorized}
 		}
 		// A token does not count here: it is not verified yet, and anybody can make up many.
-		user := cmp.Or(caller.Identity.Name, fairshare.PeerIn(r.Context()))
+		user := cmp.Or(caller.Identity.Name, fairshare.UserIn(r.Context()))
 		if !s.underWay.TryAcquire(user) {
 			return errs.E(errs.Throttled, "", "", fmt.Errorf("%d requests are under way", maxRequests)).WithHint("try again in a moment")
 		}

@@ -81,7 +81,7 @@ func New(cfg Config, d Deps, log *slog.Logger, reg prometheus.Registerer) (*Serv
 	s := &Server{
 		cfg: cfg, deps: d, log: log, prefetch: newPrefetcher(d.Client), ahead: lookahead.New(d.Client, nil),
 		tickets: newTickets(), ops: operations(), bound: newMountCache(d.Client),
-		slots: fairshare.Connections(cfg.Connections), idle: time.Now(),
+		slots: fairshare.Descriptors(cfg.Connections), idle: time.Now(),
 	}
 	s.changer, _ = d.Client.(Changer)
 	s.started, _ = lru.New[string, []string](maxStarted) // fails for a size below one only

@@ -11,6 +11,7 @@ import (
 	"millrace/client"
 	"millrace/internal/access"
 	"millrace/internal/errs"
+	"millrace/internal/fairshare"
 )
 
 // writeStep is how much of a body is passed on at once.
@@ -62,7 +63,7 @@ func (t *task) create() error {
 	if t.c.draft != nil {
 		return errs.E(errs.Invalid, "create", p, errors.New("this connection was writing another file"))
 	}
-	w, err := t.c.s.changer.OpenWriter(t.parent, p, client.WriteOptions{Keep: t.q.keep, Exclusive: t.q.exclusive, IfVersion: t.q.ifVersion})
+	w, err := t.c.s.changer.OpenWriter(fairshare.WithUser(t.parent, t.c.user), p, client.WriteOptions{Keep: t.q.keep, Exclusive: t.q.exclusive, IfVersion: t.q.ifVersion})
 	if err != nil {
 		return err
 	}

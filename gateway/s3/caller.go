@@ -94,7 +94,7 @@ func (s *Server) verifyByMasters(ctx context.Context, c *call, sig *signature) (
 	if sig.v2 == nil && !validRegion.MatchString(sig.region()) {
 		return access.Rights{}, invalid("AuthorizationHeaderMalformed", "The region of the signature must be at most 64 characters of ASCII.")
 	}
-	peer := fairshare.PeerIn(ctx)
+	peer := fairshare.UserIn(ctx)
 	if err := s.enter(ctx, peer, false); err != nil {
 		return access.Rights{}, err
 	}

@@ -121,7 +121,7 @@ func (c *call) user(ctx context.Context) string {
 	if c.sig != nil {
 		return "key " + c.sig.accessKey
 	}
-	return fairshare.PeerIn(ctx)
+	return fairshare.UserIn(ctx)
 }
 
 // begin sends the status and headers.
@@ -174,8 +174,8 @@ func (s *Server) answer(ctx context.Context, c *call) error {
 	if err := s.authenticate(ctx, c); err != nil {
 		return err
 	}
-	c.authenticated, ctx = true, access.WithAccount(ctx, c.account)
 	user := c.user(ctx)
+	c.authenticated, ctx = true, access.WithAccount(fairshare.WithUser(ctx, user), c.account)
 	if err := s.enter(ctx, user, c.op.movesBytes()); err != nil {
 		return err
 	}

@@ -61,7 +61,7 @@ type callers struct {
 // identify sets the caller of a request, or refuses it.
 func (cs callers) identify(ctx context.Context, c *call) error {
 	peer := httpd.PeerOf(ctx)
-	c.who.uid, c.who.share = peercred.Unknown, fairshare.PeerIn(ctx)
+	c.who.uid, c.who.share = peercred.Unknown, fairshare.UserIn(ctx)
 	if !cs.judge.On() {
 		return cs.byUID(ctx, c)
 	}

@@ -16,6 +16,7 @@ import (
 	"millrace/gateway/lookahead"
 	"millrace/internal/access"
 	"millrace/internal/errs"
+	"millrace/internal/fairshare"
 )
 
 // stallTimeout is long since a request lasts as long as a program has the file open, and Hadoop's
@@ -127,5 +128,5 @@ func (s *Server) answer(ctx context.Context, c *call) error {
 		return err
 	}
 	defer s.http.Leave(c.who.share, movesBytes)
-	return op.run(access.WithAccount(ctx, c.who.account), c)
+	return op.run(access.WithAccount(fairshare.WithUser(ctx, c.who.share), c.who.account), c)
 }

@@ -110,3 +110,15 @@ func (r Rights) Check(l Level, p string) error {
 	}
 	return errs.E(errs.Permission, "", "", errors.New(r.Name+" may not "+verb+" "+p)).WithHint(remedy(r.Name, l))
 }
+
+// ShareOf names whose share of a server's limits a request takes, if its sender has these rights and says
+// that it works for user. An ordinary local user has one share, whatever it says.
+func (r *Rights) ShareOf(user string) string {
+	switch {
+	case r.Account != nil:
+		return r.Account.Name()
+	case r.Name == "":
+		return fmt.Sprintf("%.200q", user)
+	}
+	return fmt.Sprintf("%.200q via %s", user, r.Name)
+}

@@ -21,3 +21,13 @@ func TestRights(t *testing.T) {
 		t.Error("without a grant the root is seen")
 	}
 }
+
+func TestOnlyServersNameTheUserOfAShare(t *testing.T) {
+	local, mount, other := Rights{Name: "uid:7", Account: NewAccount(7, nil)}, Rights{Name: "a"}, Rights{Name: "b"}
+	if local.ShareOf("x") != local.ShareOf("y") {
+		t.Error("an ordinary user has two shares")
+	}
+	if share := mount.ShareOf("x"); share == mount.ShareOf("y") || share == other.ShareOf("x") {
+		t.Errorf("two users have the share %s", share)
+	}
+}

@@ -157,3 +157,12 @@ func TestListener(t *testing.T) {
 	first.Close()
 	accept("127.0.0.1", "this host")
 }
+
+func TestManySlotsAreGrantedAsSingleOnesWouldBe(t *testing.T) {
+	s := New(1024)
+	for user, most := range []int{1024, 128, 64} {
+		if s.TryAcquireN(UID(user), most+1) || !s.Available(UID(user)) || !s.TryAcquireN(UID(user), most) || s.Available(UID(user)) {
+			t.Fatalf("user %d does not get exactly %d", user, most)
+		}
+	}
+}

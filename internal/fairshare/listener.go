@@ -10,9 +10,9 @@ import (
 // pruneSample bounds the work for a connection that finds no slot.
 const pruneSample = 1024
 
-// Connections is New for connections: the limit is at most a quarter of the files that the
+// Descriptors is New for connections or open files: the limit is at most a quarter of the files that the
 // process may open.
-func Connections(limit int) *Slots {
+func Descriptors(limit int) *Slots {
 	var files unix.Rlimit
 	if unix.Getrlimit(unix.RLIMIT_NOFILE, &files) == nil {
 		limit = int(min(uint64(limit), files.Cur/4))
@@ -26,7 +26,7 @@ func Connections(limit int) *Slots {
 // The connections are l's own, since TLS, the peer's uid and sendfile need the socket itself.
 // So nobody reports their Close: closed ones are looked for when a slot is needed.
 func Listener(l net.Listener, limit int) net.Listener {
-	return &listener{Listener: l, slots: Connections(limit), peers: map[syscall.Conn]string{}}
+	return &listener{Listener: l, slots: Descriptors(limit), peers: map[syscall.Conn]string{}}
 }
 
 type listener struct {

@@ -13,7 +13,7 @@ import (
 // local user can send from any of them.
 func Peer(nc net.Conn) string {
 	if uid, ok := peercred.Quick(nc); ok {
-		return "uid " + strconv.Itoa(uid)
+		return UID(uid)
 	}
 	if a, ok := nc.RemoteAddr().(*net.TCPAddr); ok && !a.IP.IsLoopback() {
 		return "host " + a.IP.String()
@@ -21,15 +21,21 @@ func Peer(nc net.Conn) string {
 	return "this host"
 }
 
-type peerKey struct{}
+// UID names a user of this host.
+func UID(uid int) string { return "uid " + strconv.Itoa(uid) }
 
-// WithPeer returns a context that has the Peer of a connection, for http.Server.ConnContext.
-func WithPeer(ctx context.Context, nc net.Conn) context.Context {
-	return context.WithValue(ctx, peerKey{}, Peer(nc))
+type userKey struct{}
+
+// WithUser returns a context whose work counts towards a user's share.
+func WithUser(ctx context.Context, user string) context.Context {
+	return context.WithValue(ctx, userKey{}, user)
 }
 
-// PeerIn returns what WithPeer has stored.
-func PeerIn(ctx context.Context) string {
-	peer, _ := ctx.Value(peerKey{}).(string)
-	return peer
+// WithPeer is WithUser with the Peer of a connection, for http.Server.ConnContext.
+func WithPeer(ctx context.Context, nc net.Conn) context.Context { return WithUser(ctx, Peer(nc)) }
+
+// UserIn returns what WithUser has stored.
+func UserIn(ctx context.Context) string {
+	user, _ := ctx.Value(userKey{}).(string)
+	return user
 }

@@ -1,4 +1,4 @@
-// Package fairshare divides a limited number of connections or requests among the users of a
+// Package fairshare divides a limited number of connections, requests or files among the users of a
 // server, so that one user cannot lock the others out.
 //
 // Up to the limit, slots go to whoever asks. Beyond it lies a reserve of a quarter of the
@@ -41,16 +41,26 @@ func (s *Slots) Held(user string) int {
 }
 
 // TryAcquire takes a slot if the user can have one now.
-func (s *Slots) TryAcquire(user string) bool {
+func (s *Slots) TryAcquire(user string) bool { return s.TryAcquireN(user, 1) }
+
+// TryAcquireN takes n slots, at least 1, or none.
+func (s *Slots) TryAcquireN(user string, n int) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.grant(user)
+	return s.grant(user, n)
+}
+
+// Available reports whether the user can have a slot now.
+func (s *Slots) Available(user string) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.fits(user, 1)
 }
 
 // Acquire waits for a slot until ctx ends.
 func (s *Slots) Acquire(ctx context.Context, user string) error {
 	s.mu.Lock()
-	if s.grant(user) {
+	if s.grant(user, 1) {
 		s.mu.Unlock()
 		return nil
 	}
@@ -83,11 +93,14 @@ func (s *Slots) AcquireWithin(ctx context.Context, user string, timeout time.Dur
 }
 
 // Release returns a slot that the user holds.
-func (s *Slots) Release(user string) {
+func (s *Slots) Release(user string) { s.ReleaseN(user, 1) }
+
+// ReleaseN returns n slots that the user holds.
+func (s *Slots) ReleaseN(user string, n int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.total--
-	if s.held[user]--; s.held[user] == 0 {
+	s.total -= n
+	if s.held[user] -= n; s.held[user] == 0 {
 		delete(s.held, user)
 	}
 	for len(s.waiting) > 0 {
@@ -97,7 +110,7 @@ func (s *Slots) Release(user string) {
 				next, fewest = u, n
 			}
 		}
-		if !s.grant(next) {
+		if !s.grant(next, 1) {
 			return
 		}
 		close(s.waiting[next][0])
@@ -105,12 +118,18 @@ func (s *Slots) Release(user string) {
 	}
 }
 
-func (s *Slots) grant(user string) bool {
-	if s.total >= s.limit && s.held[user] >= s.limit+s.reserve-s.total {
+// fits reports whether the user would get the last of n slots after the others.
+func (s *Slots) fits(user string, n int) bool {
+	total, held := s.total+n-1, s.held[user]+n-1
+	return total < s.limit || held < s.limit+s.reserve-total
+}
+
+func (s *Slots) grant(user string, n int) bool {
+	if !s.fits(user, n) {
 		return false
 	}
-	s.total++
-	s.held[user]++
+	s.total += n
+	s.held[user] += n
 	return true
 }
 

@@ -20,6 +20,7 @@ import (
 	"millrace/internal/access"
 	"millrace/internal/attr"
 	"millrace/internal/errs"
+	"millrace/internal/fairshare"
 	"millrace/ufs"
 )
 
@@ -83,6 +84,7 @@ func (s *writeService) OpenWrite(ctx context.Context, r *api.OpenWriteRequest) (
 	if at, _ := s.Namespace.PlaceOf(string(r.GetPath())); r.GetThrough() && at.Mount.Back != nil {
 		return s.openThrough(ctx, at)
 	}
+	ctx = fairshare.WithUser(ctx, authz.CallerOf(ctx).Rights.ShareOf(r.GetUser()))
 	f, err := s.Editor.Open(ctx, string(r.GetPath()), r.GetHolder(), r.GetFresh())
 	at, _ := s.Namespace.PlaceOf(string(r.GetPath()))
 	if f == nil {

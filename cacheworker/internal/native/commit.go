@@ -46,7 +46,7 @@ func (s *Service) commit(ctx context.Context, r Request, data []byte) outcome {
 	if wanted <= 0 {
 		return outcome{err: errPending} // a writer who is still there learns the time from the reply
 	}
-	d, err := s.find(r, r.GetNumber() == 0)
+	d, err := s.find(ctx, r, r.GetNumber() == 0)
 	if err != nil {
 		if o, ok := s.outcomes.Get(r.GetId()); ok {
 			return o

@@ -25,6 +25,7 @@ const maxSpans = 200_000
 type draft struct {
 	s      *Service
 	id     string
+	user   string // who holds its slot
 	volume uint64
 	heard  time.Time // of its writer; guarded by Service.mu
 
@@ -192,4 +193,5 @@ func (d *draft) end(o outcome) {
 	defer d.s.mu.Unlock()
 	d.s.outcomes.Add(d.id, o)
 	delete(d.s.drafts, d.id)
+	d.s.slots.Release(d.user)
 }

@@ -13,10 +13,10 @@ import (
 	"millrace/durable/replica"
 	"millrace/internal/access"
 	"millrace/internal/errs"
+	"millrace/internal/fairshare"
 )
 
 const (
-	maxDrafts   = 1 << 14
 	maxOutcomes = 1 << 14 // that are remembered for a writer who asks again
 	// answerWithin is how long a request waits before it is answered as pending.
 	answerWithin = time.Second
@@ -65,7 +65,7 @@ func (s *Service) do(ctx context.Context, r Request, data []byte, reply *api.Dra
 	var d *draft
 	switch r.GetOp() {
 	case api.DraftOp_DRAFT_OP_WRITE, api.DraftOp_DRAFT_OP_TRUNCATE:
-		if d, err = s.find(r, r.GetNumber() == 1); err == nil {
+		if d, err = s.find(ctx, r, r.GetNumber() == 1); err == nil {
 			err = d.change(ctx, r, data)
 			reply.Outgrown = d.outgrown.Load()
 		}
@@ -73,7 +73,7 @@ func (s *Service) do(ctx context.Context, r Request, data []byte, reply *api.Dra
 		reply.Data = make([]byte, r.GetLength())
 		if r.GetNumber() == 0 {
 			d = s.newDraft(r)
-		} else if d, err = s.find(r, false); err != nil {
+		} else if d, err = s.find(ctx, r, false); err != nil {
 			return err
 		}
 		err = d.read(ctx, r, reply.GetData())
@@ -81,9 +81,9 @@ func (s *Service) do(ctx context.Context, r Request, data []byte, reply *api.Dra
 		o := s.commit(ctx, r, data)
 		reply.Entry, reply.Outgrown, err = o.entry, o.staged, o.err
 	case api.DraftOp_DRAFT_OP_KEEP:
-		_, err = s.find(r, false)
+		_, err = s.find(ctx, r, false)
 	case api.DraftOp_DRAFT_OP_DISCARD:
-		if d, err = s.find(r, true); err == nil { // so that a request which it overtook finds it ended
+		if d, err = s.find(ctx, r, true); err == nil { // so that a request which it overtook finds it ended
 			d.discard()
 		}
 	default:
@@ -112,21 +112,21 @@ func (s *Service) writing() (volumes []uint64) {
 }
 
 // find returns a draft that has not ended, and notes that its writer is there.
-func (s *Service) find(r Request, create bool) (*draft, error) {
+func (s *Service) find(ctx context.Context, r Request, create bool) (*draft, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	d := s.drafts[r.GetId()]
+	d, user := s.drafts[r.GetId()], fairshare.UserIn(ctx)
 	switch {
 	case s.commits.Life.Err() != nil:
 		return nil, replica.ErrStopping
 	case d != nil && d.volume == r.Mount.GetId():
 	case d != nil || !create || s.outcomes.Contains(r.GetId()):
 		return nil, errLost
-	case len(s.drafts) >= maxDrafts:
-		return nil, errs.E(errs.NoSpace, "", "", fmt.Errorf("the worker has %d files open for writing", maxDrafts)).WithHint("close some")
+	case !s.slots.TryAcquire(user):
+		return nil, writes.TooManyDrafts(user, s.slots.Held(user))
 	default:
 		d = s.newDraft(r)
-		s.drafts[d.id] = d
+		d.user, s.drafts[d.id] = user, d
 	}
 	d.heard = time.Now()
 	return d, nil

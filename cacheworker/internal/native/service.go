@@ -12,7 +12,9 @@ import (
 	"millrace/api"
 	"millrace/api/wire"
 	"millrace/cacheworker/internal/sender"
+	"millrace/cacheworker/writes"
 	"millrace/durable/replica"
+	"millrace/internal/fairshare"
 	"millrace/internal/gopool"
 	"millrace/internal/security"
 	"millrace/internal/session"
@@ -52,12 +54,13 @@ type Service struct {
 
 	mu       sync.Mutex
 	drafts   map[string]*draft
+	slots    *fairshare.Slots // one for each of drafts
 	outcomes *lru.Cache[string, outcome]
 }
 
 // New makes a service, and starts nothing.
 func New(cfg Config) *Service {
-	s := &Service{callLeader: cfg.CallLeader, readCached: cfg.ReadCached, commits: gopool.NewOwner(idleGoroutines), drafts: make(map[string]*draft)}
+	s := &Service{callLeader: cfg.CallLeader, readCached: cfg.ReadCached, commits: gopool.NewOwner(idleGoroutines), drafts: make(map[string]*draft), slots: fairshare.New(writes.MaxDrafts)}
 	s.peers.through, s.underStore, s.copying = cfg.Peers, cfg.UnderStore, semaphore.NewWeighted(maxCopyChunks)
 	s.sender = cfg.Sender
 	s.outcomes, _ = lru.New[string, outcome](maxOutcomes) // fails for a size below one only
