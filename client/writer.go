@@ -13,6 +13,7 @@ import (
 	"millrace/api"
 	"millrace/block"
 	"millrace/blockio"
+	"millrace/client/internal/writebuf"
 	"millrace/internal/errs"
 	"millrace/internal/size"
 )
@@ -63,6 +64,7 @@ type Writer struct {
 type chunk struct {
 	off  int64
 	data []byte
+	pool *writebuf.Pool // of data
 }
 
 func (k *chunk) end() int64 { return k.off + int64(len(k.data)) }
@@ -136,11 +138,10 @@ func (w *Writer) writeAt(p []byte, off int64) (int, error) {
 
 // prepareChunk sees to it that the chunk which is filled has space at off, if possible for n bytes.
 func (w *Writer) prepareChunk(off int64, n int) error {
-	buffers := w.c.writers.buffers
 	if k := w.filling; k != nil {
 		if off >= k.off && off <= k.end() {
 			at := int(off - k.off)
-			if k.data = buffers.Grow(w.user, k.data, at+n); at < cap(k.data) {
+			if k.data = k.pool.Grow(w.user, k.data, at+n); at < cap(k.data) {
 				return nil
 			}
 			n = max(n, at) // the next one is likely to be filled too
@@ -149,7 +150,11 @@ func (w *Writer) prepareChunk(off int64, n int) error {
 			return err
 		}
 	}
-	w.filling = &chunk{off, buffers.Grow(w.user, nil, n)}
+	pool := w.c.writers.buffers
+	if w.number >= largeAfter {
+		pool = w.c.writers.large
+	}
+	w.filling = &chunk{off, pool.Grow(w.user, nil, n), pool}
 	return nil
 }
 
@@ -161,7 +166,7 @@ func (w *Writer) dropChunk() {
 // release gives back the memory of a chunk, which may be nil.
 func (w *Writer) release(k *chunk) {
 	if k != nil {
-		w.c.writers.buffers.Put(w.user, k.data)
+		k.pool.Put(w.user, k.data)
 	}
 }
 

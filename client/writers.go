@@ -26,16 +26,19 @@ const (
 	// Their buffers may take one part in bufferShare of the memory, within these bounds.
 	bufferShare            = 16
 	minBuffers, maxBuffers = 64 << 20, 4 << 30
+	// After largeAfter chunks a draft takes its buffers from largeBuffers instead, so that many small files
+	// neither slow a large one down nor split it into too many extents.
+	largeAfter, largeBuffers = 1024, 8 << 30
 	// maxParallel bounds the writers that are kept alive or ended at a time.
-	maxParallel = 256
+	maxParallel = maxWriters / 16
 	// keepEvery is how often workers and the leader hear that a writer is still there.
 	keepEvery = 15 * time.Second
 )
 
 // writers are the open writers of a client.
 type writers struct {
-	slots   *fairshare.Slots // one for each of open
-	buffers *writebuf.Pool
+	slots          *fairshare.Slots // one for each of open
+	buffers, large *writebuf.Pool
 
 	mu   sync.Mutex
 	open map[*Writer]struct{}
@@ -44,7 +47,7 @@ type writers struct {
 func newWriters() *writers {
 	memory, _ := hostmem.Read() // if it is unknown, the minimum counts
 	budget := min(max(memory.Total/bufferShare, minBuffers), maxBuffers)
-	return &writers{slots: fairshare.New(maxWriters), buffers: writebuf.New(budget), open: make(map[*Writer]struct{})}
+	return &writers{slots: fairshare.New(maxWriters), buffers: writebuf.New(budget), large: writebuf.New(largeBuffers), open: make(map[*Writer]struct{})}
 }
 
 // userOf returns the user for whom a mount or gateway writes, or else that of this process.

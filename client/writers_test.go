@@ -12,7 +12,7 @@ import (
 
 func TestOneUsersWritersLeaveSomeForOthers(t *testing.T) {
 	cfg := DefaultConfig()
-	cfg.Passive = true // nothing is sent
+	cfg.Masters, cfg.Passive = []string{"127.0.0.1:1"}, true // nothing is sent
 	c, err := Dial(t.Context(), cfg, slog.New(slog.DiscardHandler), nil)
 	must.OK(t, err)
 	defer c.Close()

@@ -103,6 +103,11 @@ func (s *descriptorSearch) mayWrite(fdinfo string) bool {
 
 // some reports whether an entry of a directory matches within the budget, or the directory cannot be read.
 func (s *descriptorSearch) some(dir string, match func(string) bool) bool {
+	// Since Linux 6.2 the size of /proc/PID/fd is the number of descriptors, so too many need not be listed.
+	if info, err := os.Stat(dir); err == nil && info.Size() > int64(s.budget) {
+		s.budget = -1
+		return false
+	}
 	entries, err := os.ReadDir(dir)
 	if err != nil {
 		return !errors.Is(err, os.ErrNotExist)

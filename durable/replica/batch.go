@@ -67,13 +67,21 @@ func (b *Batch) Write(ctx context.Context, inode uint64, offset int64, data []by
 	return nil
 }
 
-// append puts bytes into a segment. A file that is large or written in whole records gets segments of its
-// own, so that they are freed with it.
+// wantsOwn reports whether data is to begin a segment of the batch's own, which is freed with its file.
+// A large file also needs those to have few spans.
+func (b *Batch) wantsOwn(data []byte) bool {
+	if b.use.compaction || b.bytes >= block.MaxSegment {
+		return true
+	}
+	return (b.full != nil || int64(len(data)) >= block.MaxRecord) && !b.node.holds.hasManyOpen()
+}
+
+// append puts bytes into a segment.
 func (b *Batch) append(ctx context.Context, data []byte) (span block.Span, err error) {
 	for {
 		p := b.own
 		if p == nil {
-			if p, err = b.take(ctx, b.full != nil || b.bytes >= block.MaxSegment || int64(len(data)) >= block.MaxRecord); err != nil {
+			if p, err = b.take(ctx, b.wantsOwn(data)); err != nil {
 				return span, err
 			}
 		}
@@ -99,7 +107,7 @@ func (b *Batch) take(ctx context.Context, own bool) (*primary, error) {
 		return nil, err
 	}
 	if b.session = cmp.Or(b.session, p.session); b.session != p.session {
-		if b.node.holds.put(p); p.own {
+		if b.node.holds.put(p); own {
 			b.node.holds.retire(p)
 		}
 		return nil, errExpired
@@ -107,7 +115,7 @@ func (b *Batch) take(ctx context.Context, own bool) (*primary, error) {
 	if b.segments[p.id] != nil {
 		b.node.holds.put(p)
 	}
-	if b.segments[p.id] = p; p.own {
+	if b.segments[p.id] = p; own {
 		b.own = p
 	}
 	return p, nil

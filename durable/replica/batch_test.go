@@ -116,24 +116,21 @@ func TestRewriteEndsIfNoSegmentGetsAQuorum(t *testing.T) {
 	})
 }
 
-func TestWritersShareASegmentWhileTooManyAreOpen(t *testing.T) {
+func TestOnlyLargeFilesGetSegmentsWhileManyAreOpen(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		n := newPairedNode(t, &pair{})
 		defer n.tasks.Close()
-		for range maxOpen {
+		for range manyOpen {
 			_, err := n.NewBatch(1).take(t.Context(), true)
 			must.OK(t, err)
 		}
 		b := n.NewBatch(1)
 		defer b.Release()
-		for _, idle := range []time.Duration{0, idlePool} {
-			time.Sleep(idle)
-			n.holds.retireStale()
-			synctest.Wait()
-			must.OK(t, b.Write(t.Context(), 1, b.Bytes(), make([]byte, block.MaxRecord)))
-			if own := b.own != nil; own != (idle > 0) {
-				t.Errorf("the others were idle for %v; it has a segment of its own: %v", idle, own)
+		for data := make([]byte, block.MaxRecord); b.Bytes() <= block.MaxSegment; {
+			must.OK(t, b.Write(t.Context(), 1, b.Bytes(), data))
+			if own := b.own != nil; own != (b.Bytes() > block.MaxSegment) {
+				t.Fatalf("with %d bytes it has a segment of its own: %v", b.Bytes(), own)
 			}
 		}
 		must.OK(t, b.Commit(t.Context(), func([]*api.TreeSynced) ([]uint64, error) { return nil, nil }))

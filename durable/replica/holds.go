@@ -16,9 +16,9 @@ import (
 const (
 	// allocated is how many segments a worker asks for at a time. It asks again when a quarter is left.
 	allocated = 32
-	// maxOpen is from how many open segments on writers use the shared one. Each takes a descriptor on
-	// all of its workers.
-	maxOpen = 512
+	// manyOpen is from how many open segments on only large files get their own. Each takes a descriptor
+	// on all of its workers.
+	manyOpen = 256
 	// idlePool is after how long without a write the segments of a pool are sealed, so that they
 	// can be freed.
 	idlePool = 3 * time.Second
@@ -66,7 +66,13 @@ type holds struct {
 	toSeal []uint64
 }
 
-// take returns a segment for a batch, which calls put: the shared one, or if it wants and may, a new one of its own.
+func (o *holds) hasManyOpen() bool {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	return len(o.open) >= manyOpen
+}
+
+// take returns a segment for a batch, which calls put: a new one of its own, or the shared one.
 func (o *holds) take(ctx context.Context, use purpose, own bool) (*primary, error) {
 	for {
 		p, asking, err := o.tryTake(use, own) //nolint:contextcheck // an allocation outlasts the request
@@ -100,7 +106,6 @@ func (o *holds) tryTake(use purpose, own bool) (_ *primary, await *allocation, _
 	if v.used = time.Now(); o.outdated(v) {
 		o.empty(v)
 	}
-	own = use.compaction || own && len(o.open) < maxOpen
 	if p := v.shared; !own && p != nil && !p.retired {
 		p.users++
 		return p, nil, nil
@@ -136,7 +141,7 @@ func (o *holds) begin(use purpose, v *pool, own bool) (*primary, error) {
 		o.toSeal = append(o.toSeal, next.GetSegment())
 		return nil, err
 	}
-	if p.users, p.own, o.open[p] = 1, own, true; !own {
+	if p.users, o.open[p] = 1, true; !own {
 		v.shared = p
 	}
 	return p, nil
@@ -232,13 +237,6 @@ func (o *holds) retireStale() {
 		if v.confirmed = time.Now(); v.asking == nil && (time.Since(v.used) >= idlePool || o.outdated(v)) {
 			o.empty(v)
 			delete(o.pools, use)
-		}
-	}
-	if len(o.open) >= maxOpen { // idle writers make way for busy ones
-		for p := range o.open {
-			if p.own && !p.compaction && p.isIdle() {
-				o.retireLocked(p)
-			}
 		}
 	}
 }

@@ -32,7 +32,6 @@ type primary struct {
 	id, session uint64
 	quorum      int
 	compaction  bool
-	own         bool // one batch has it to itself
 	file        *segment.Writer
 	closed      chan struct{} // when all goroutines have ended
 
@@ -45,7 +44,6 @@ type primary struct {
 	length, written int64       // of the file, and of its data
 	wanted          int64       // the length that is to be synced
 	appending       int
-	used            time.Time     // when it was begun, or last appended to
 	ended, flushed  bool          // it takes no more appends; and all are to be synced
 	running         int           // goroutines
 	advanced        chan struct{} // closed and replaced when a replica has synced or ended
@@ -75,7 +73,7 @@ func (n *Node) startPrimary(at *api.SegmentPlaces, session uint64, compaction bo
 		return nil, err
 	}
 	p := &primary{
-		node: n, id: at.GetSegment(), session: session, quorum: int(at.GetQuorum()), compaction: compaction, file: file, used: time.Now(),
+		node: n, id: at.GetSegment(), session: session, quorum: int(at.GetQuorum()), compaction: compaction, file: file,
 		closed: make(chan struct{}), advanced: make(chan struct{}), length: segment.Start, running: len(at.GetReplicas()),
 	}
 	for _, place := range at.GetReplicas() {
@@ -239,7 +237,7 @@ func (p *primary) append(inode uint64, data []byte) (block.Span, error) {
 		p.mu.Unlock()
 		return block.Span{}, segment.ErrFull
 	}
-	p.appending, p.used = p.appending+1, time.Now()
+	p.appending++
 	p.mu.Unlock()
 	span, err := p.file.Append(inode, data)
 	if err != nil && p.file.Err() != nil { // by a sync, of which those who wait for it are told
@@ -254,12 +252,6 @@ func (p *primary) append(inode uint64, data []byte) (block.Span, error) {
 		p.wakeAll()
 	}
 	return span, err
-}
-
-func (p *primary) isIdle() bool {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return time.Since(p.used) >= idlePool
 }
 
 // end has the replicas finish. With flush they sync all, and else what was asked for.

@@ -60,7 +60,7 @@ func TestUsersShareTheWritersOfAMount(t *testing.T) {
 				t.Errorf("%s has %d other bytes: %v", f.Name(), len(got), err)
 			}
 		}
-		must.OK(t, errors.Join(bobs.Close(), inParallel(maxWriters, func(i int) error { return files[i].Close() })))
+		must.OK(t, errors.Join(bobs.Close(), inParallel(maxWriters, func(i int) error { return errors.Join(failure(files[i].Write(data[:1])), files[i].Close()) })))
 	}
 }
 
