@@ -173,7 +173,7 @@ func (t *treeFS) enter(ctx context.Context, n *treeNode, e *client.Entry, by *go
 	why := following
 	switch {
 	case n.live:
-		err = t.enterLive(o, by, flags, fence)
+		err = t.enterLive(o, by, flags, fence) //nolint:contextcheck // the writer outlasts the request
 	case o.writes: // it is opened by a descriptor in /proc
 		err = errs.E(errs.Busy, "", "", nil).WithHint("open it by its name to write it")
 	default:

@@ -113,7 +113,7 @@ func (r Rights) Check(l Level, p string) error {
 
 // ShareOf names whose share of a server's limits a request takes, if its sender has these rights and says
 // that it works for user. An ordinary local user has one share, whatever it says.
-func (r *Rights) ShareOf(user string) string {
+func (r Rights) ShareOf(user string) string {
 	switch {
 	case r.Account != nil:
 		return r.Account.Name()

@@ -79,7 +79,7 @@ func TestUsersShareTheDraftsOfAWorker(t *testing.T) {
 	for range 2 {
 		c, err := s.Client(t.Context(), nil)
 		must.OK(t, err)
-		defer c.Close()
+		t.Cleanup(func() { c.Close() })
 		must.OK(t, inParallel(maxWriters, func(int) error { return begin(c, "ann") }))
 	}
 	if err := begin(s.sdk, "ann"); !errors.Is(err, errs.NoSpace) {
