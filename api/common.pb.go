@@ -1378,6 +1378,7 @@ type Inode struct {
 	ReadOnly      bool                   `protobuf:"varint,14,opt,name=read_only,json=readOnly,proto3" json:"read_only,omitempty"`
 	ObjectTag     []byte                 `protobuf:"bytes,15,opt,name=object_tag,json=objectTag,proto3" json:"object_tag,omitempty"`
 	HasXattrs     bool                   `protobuf:"varint,16,opt,name=has_xattrs,json=hasXattrs,proto3" json:"has_xattrs,omitempty"`
+	Provisional   bool                   `protobuf:"varint,17,opt,name=provisional,proto3" json:"provisional,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1520,6 +1521,13 @@ func (x *Inode) GetObjectTag() []byte {
 func (x *Inode) GetHasXattrs() bool {
 	if x != nil {
 		return x.HasXattrs
+	}
+	return false
+}
+
+func (x *Inode) GetProvisional() bool {
+	if x != nil {
+		return x.Provisional
 	}
 	return false
 }
@@ -2003,7 +2011,7 @@ const file_common_proto_rawDesc = "" +
 	"\vdefault_acl\x18\f \x01(\fR\n" +
 	"defaultAcl\x12\x1d\n" +
 	"\n" +
-	"keeps_acls\x18\r \x01(\bR\tkeepsAcls\"\x9f\x03\n" +
+	"keeps_acls\x18\r \x01(\bR\tkeepsAcls\"\xc1\x03\n" +
 	"\x05Inode\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12\x12\n" +
 	"\x04type\x18\x02 \x01(\rR\x04type\x12\x14\n" +
@@ -2023,7 +2031,8 @@ const file_common_proto_rawDesc = "" +
 	"\n" +
 	"object_tag\x18\x0f \x01(\fR\tobjectTag\x12\x1d\n" +
 	"\n" +
-	"has_xattrs\x18\x10 \x01(\bR\thasXattrs\"\xe1\x02\n" +
+	"has_xattrs\x18\x10 \x01(\bR\thasXattrs\x12 \n" +
+	"\vprovisional\x18\x11 \x01(\bR\vprovisional\"\xe1\x02\n" +
 	"\n" +
 	"AttrChange\x12\x17\n" +
 	"\x04mode\x18\x01 \x01(\rH\x00R\x04mode\x88\x01\x01\x12\x15\n" +

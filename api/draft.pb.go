@@ -326,6 +326,7 @@ type DraftCommit struct {
 	Fence         uint64      `protobuf:"varint,7,opt,name=fence,proto3" json:"fence,omitempty"`          // as in TreeOp
 	Subscriber    string      `protobuf:"bytes,8,opt,name=subscriber,proto3" json:"subscriber,omitempty"` // as in StatRequest
 	Open          bool        `protobuf:"varint,9,opt,name=open,proto3" json:"open,omitempty"`            // as in TreeCommit
+	Exclusive     bool        `protobuf:"varint,10,opt,name=exclusive,proto3" json:"exclusive,omitempty"` // strict also holds for a commit by inode, which is otherwise merged
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -419,6 +420,13 @@ func (x *DraftCommit) GetSubscriber() string {
 func (x *DraftCommit) GetOpen() bool {
 	if x != nil {
 		return x.Open
+	}
+	return false
+}
+
+func (x *DraftCommit) GetExclusive() bool {
+	if x != nil {
+		return x.Exclusive
 	}
 	return false
 }
@@ -667,7 +675,7 @@ const file_draft_proto_rawDesc = "" +
 	"\x04user\x18\x16 \x01(\tR\x04user\x1a:\n" +
 	"\fHeadersEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01\"\x97\x02\n" +
+	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01\"\xb5\x02\n" +
 	"\vDraftCommit\x12\x19\n" +
 	"\buntil_ms\x18\x01 \x01(\x03R\auntilMs\x12\x16\n" +
 	"\x06strict\x18\x02 \x01(\bR\x06strict\x12+\n" +
@@ -679,7 +687,9 @@ const file_draft_proto_rawDesc = "" +
 	"\n" +
 	"subscriber\x18\b \x01(\tR\n" +
 	"subscriber\x12\x12\n" +
-	"\x04open\x18\t \x01(\bR\x04open\"\xa6\x02\n" +
+	"\x04open\x18\t \x01(\bR\x04open\x12\x1c\n" +
+	"\texclusive\x18\n" +
+	" \x01(\bR\texclusive\"\xa6\x02\n" +
 	"\n" +
 	"DraftReply\x12\x15\n" +
 	"\x06now_ms\x18\x01 \x01(\x03R\x05nowMs\x12\x18\n" +

@@ -702,15 +702,16 @@ func (x *TreeName) GetPath() []byte {
 
 // TreeMake makes an inode.
 type TreeMake struct {
-	state    protoimpl.MessageState `protogen:"open.v1"`
-	At       *TreeName              `protobuf:"bytes,1,opt,name=at,proto3" json:"at,omitempty"`
-	Type     uint32                 `protobuf:"varint,2,opt,name=type,proto3" json:"type,omitempty"` // the S_IFMT bits of a mode
-	Attr     *AttrChange            `protobuf:"bytes,3,opt,name=attr,proto3" json:"attr,omitempty"`  // without an owner it gets that of its directory
-	Device   uint32                 `protobuf:"varint,4,opt,name=device,proto3" json:"device,omitempty"`
-	Target   []byte                 `protobuf:"bytes,5,opt,name=target,proto3" json:"target,omitempty"`                      // of a symbolic link
-	Opaque   bool                   `protobuf:"varint,6,opt,name=opaque,proto3" json:"opaque,omitempty"`                     // see TreeInode
-	ByTarget bool                   `protobuf:"varint,9,opt,name=by_target,json=byTarget,proto3" json:"by_target,omitempty"` // likewise
-	Origin   []byte                 `protobuf:"bytes,10,opt,name=origin,proto3" json:"origin,omitempty"`                     // of a link; see internal/attr. The leader replaces it by those two
+	state       protoimpl.MessageState `protogen:"open.v1"`
+	At          *TreeName              `protobuf:"bytes,1,opt,name=at,proto3" json:"at,omitempty"`
+	Type        uint32                 `protobuf:"varint,2,opt,name=type,proto3" json:"type,omitempty"` // the S_IFMT bits of a mode
+	Attr        *AttrChange            `protobuf:"bytes,3,opt,name=attr,proto3" json:"attr,omitempty"`  // without an owner it gets that of its directory
+	Device      uint32                 `protobuf:"varint,4,opt,name=device,proto3" json:"device,omitempty"`
+	Target      []byte                 `protobuf:"bytes,5,opt,name=target,proto3" json:"target,omitempty"`                      // of a symbolic link
+	Opaque      bool                   `protobuf:"varint,6,opt,name=opaque,proto3" json:"opaque,omitempty"`                     // see TreeInode
+	ByTarget    bool                   `protobuf:"varint,9,opt,name=by_target,json=byTarget,proto3" json:"by_target,omitempty"` // likewise
+	Origin      []byte                 `protobuf:"bytes,10,opt,name=origin,proto3" json:"origin,omitempty"`                     // of a link; see internal/attr. The leader replaces it by those two
+	Provisional bool                   `protobuf:"varint,11,opt,name=provisional,proto3" json:"provisional,omitempty"`          // see TreeInode
 	// Under write-back:
 	Open          bool `protobuf:"varint,7,opt,name=open,proto3" json:"open,omitempty"`   // a writer has the new file open; see TreeCommit.open
 	Plain         bool `protobuf:"varint,8,opt,name=plain,proto3" json:"plain,omitempty"` // the caller would show an object with this mode and owner, so they need not be kept
@@ -802,6 +803,13 @@ func (x *TreeMake) GetOrigin() []byte {
 		return x.Origin
 	}
 	return nil
+}
+
+func (x *TreeMake) GetProvisional() bool {
+	if x != nil {
+		return x.Provisional
+	}
+	return false
 }
 
 func (x *TreeMake) GetOpen() bool {
@@ -2413,8 +2421,11 @@ type TreeInode struct {
 	ByTarget   bool   `protobuf:"varint,33,opt,name=by_target,json=byTarget,proto3" json:"by_target,omitempty"`      // they follow this opaque link if its target is granted too; needs the feature link-origins
 	Acl        []byte `protobuf:"bytes,34,opt,name=acl,proto3" json:"acl,omitempty"`                                 // as in Attr; needs the feature acls
 	DefaultAcl []byte `protobuf:"bytes,35,opt,name=default_acl,json=defaultAcl,proto3" json:"default_acl,omitempty"` // likewise
-	XattrBytes uint32 `protobuf:"varint,20,opt,name=xattr_bytes,json=xattrBytes,proto3" json:"xattr_bytes,omitempty"`
-	Subdirs    uint32 `protobuf:"varint,21,opt,name=subdirs,proto3" json:"subdirs,omitempty"` // of a directory
+	// The file waits for its first commit. Until then it is not uploaded, and the leader removes it if
+	// nobody has it open. Needs the feature provisional-files.
+	Provisional bool   `protobuf:"varint,36,opt,name=provisional,proto3" json:"provisional,omitempty"`
+	XattrBytes  uint32 `protobuf:"varint,20,opt,name=xattr_bytes,json=xattrBytes,proto3" json:"xattr_bytes,omitempty"`
+	Subdirs     uint32 `protobuf:"varint,21,opt,name=subdirs,proto3" json:"subdirs,omitempty"` // of a directory
 	// It has ever had an exclusive lock of flock(2), and of fcntl(2).
 	Flocked     bool `protobuf:"varint,22,opt,name=flocked,proto3" json:"flocked,omitempty"`
 	RangeLocked bool `protobuf:"varint,23,opt,name=range_locked,json=rangeLocked,proto3" json:"range_locked,omitempty"`
@@ -2615,6 +2626,13 @@ func (x *TreeInode) GetDefaultAcl() []byte {
 		return x.DefaultAcl
 	}
 	return nil
+}
+
+func (x *TreeInode) GetProvisional() bool {
+	if x != nil {
+		return x.Provisional
+	}
+	return false
 }
 
 func (x *TreeInode) GetXattrBytes() uint32 {
@@ -5066,7 +5084,7 @@ const file_treestate_proto_rawDesc = "" +
 	"\x03dir\x18\x01 \x01(\x04R\x03dir\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\fR\x04name\x12\x17\n" +
 	"\x04path\x18\x03 \x01(\fH\x00R\x04path\x88\x01\x01B\a\n" +
-	"\x05_path\"\x99\x02\n" +
+	"\x05_path\"\xbb\x02\n" +
 	"\bTreeMake\x12%\n" +
 	"\x02at\x18\x01 \x01(\v2\x15.millrace.v1.TreeNameR\x02at\x12\x12\n" +
 	"\x04type\x18\x02 \x01(\rR\x04type\x12+\n" +
@@ -5076,7 +5094,8 @@ const file_treestate_proto_rawDesc = "" +
 	"\x06opaque\x18\x06 \x01(\bR\x06opaque\x12\x1b\n" +
 	"\tby_target\x18\t \x01(\bR\bbyTarget\x12\x16\n" +
 	"\x06origin\x18\n" +
-	" \x01(\fR\x06origin\x12\x12\n" +
+	" \x01(\fR\x06origin\x12 \n" +
+	"\vprovisional\x18\v \x01(\bR\vprovisional\x12\x12\n" +
 	"\x04open\x18\a \x01(\bR\x04open\x12\x14\n" +
 	"\x05plain\x18\b \x01(\bR\x05plain\"G\n" +
 	"\bTreeLink\x12\x14\n" +
@@ -5222,7 +5241,7 @@ const file_treestate_proto_rawDesc = "" +
 	"\boutdated\x18\t \x01(\bR\boutdated\x12\"\n" +
 	"\rneeds_copy_up\x18\n" +
 	" \x01(\bR\vneedsCopyUp\x12\x1a\n" +
-	"\battempts\x18\v \x03(\x04R\battempts\"\xf7\x06\n" +
+	"\battempts\x18\v \x03(\x04R\battempts\"\x99\a\n" +
 	"\tTreeInode\x12\x16\n" +
 	"\x06volume\x18\x01 \x01(\x04R\x06volume\x12\x12\n" +
 	"\x04mode\x18\x02 \x01(\rR\x04mode\x12\x10\n" +
@@ -5247,7 +5266,8 @@ const file_treestate_proto_rawDesc = "" +
 	"\tby_target\x18! \x01(\bR\bbyTarget\x12\x10\n" +
 	"\x03acl\x18\" \x01(\fR\x03acl\x12\x1f\n" +
 	"\vdefault_acl\x18# \x01(\fR\n" +
-	"defaultAcl\x12\x1f\n" +
+	"defaultAcl\x12 \n" +
+	"\vprovisional\x18$ \x01(\bR\vprovisional\x12\x1f\n" +
 	"\vxattr_bytes\x18\x14 \x01(\rR\n" +
 	"xattrBytes\x12\x18\n" +
 	"\asubdirs\x18\x15 \x01(\rR\asubdirs\x12\x18\n" +

@@ -31,6 +31,7 @@ const (
 	EditOp_EDIT_OP_MKDIR       EditOp = 3
 	EditOp_EDIT_OP_SET_ATTR    EditOp = 4
 	EditOp_EDIT_OP_SYMLINK     EditOp = 5
+	EditOp_EDIT_OP_CREATE      EditOp = 6 // a provisional file in a tree; see TreeInode
 )
 
 // Enum value maps for EditOp.
@@ -42,6 +43,7 @@ var (
 		3: "EDIT_OP_MKDIR",
 		4: "EDIT_OP_SET_ATTR",
 		5: "EDIT_OP_SYMLINK",
+		6: "EDIT_OP_CREATE",
 	}
 	EditOp_value = map[string]int32{
 		"EDIT_OP_UNSPECIFIED": 0,
@@ -50,6 +52,7 @@ var (
 		"EDIT_OP_MKDIR":       3,
 		"EDIT_OP_SET_ATTR":    4,
 		"EDIT_OP_SYMLINK":     5,
+		"EDIT_OP_CREATE":      6,
 	}
 )
 
@@ -1263,14 +1266,15 @@ const file_write_proto_rawDesc = "" +
 	"\rXattrsRequest\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\fR\x04path\"9\n" +
 	"\vXattrsReply\x12*\n" +
-	"\x06xattrs\x18\x01 \x03(\v2\x12.millrace.v1.XattrR\x06xattrs*\x87\x01\n" +
+	"\x06xattrs\x18\x01 \x03(\v2\x12.millrace.v1.XattrR\x06xattrs*\x9b\x01\n" +
 	"\x06EditOp\x12\x17\n" +
 	"\x13EDIT_OP_UNSPECIFIED\x10\x00\x12\x12\n" +
 	"\x0eEDIT_OP_REMOVE\x10\x01\x12\x12\n" +
 	"\x0eEDIT_OP_RENAME\x10\x02\x12\x11\n" +
 	"\rEDIT_OP_MKDIR\x10\x03\x12\x14\n" +
 	"\x10EDIT_OP_SET_ATTR\x10\x04\x12\x13\n" +
-	"\x0fEDIT_OP_SYMLINK\x10\x052\x99\x05\n" +
+	"\x0fEDIT_OP_SYMLINK\x10\x05\x12\x12\n" +
+	"\x0eEDIT_OP_CREATE\x10\x062\x99\x05\n" +
 	"\fWriteService\x12G\n" +
 	"\tCommitted\x12\x1d.millrace.v1.CommittedRequest\x1a\x1b.millrace.v1.CommittedReply\x12P\n" +
 	"\fAwaitHolders\x12 .millrace.v1.AwaitHoldersRequest\x1a\x1e.millrace.v1.AwaitHoldersReply\x12G\n" +

@@ -23,13 +23,14 @@ import (
 // committed any more. It is safe for concurrent use, and must be ended by Close, CloseAs,
 // Abort or Abandon.
 type Writer struct {
-	c       *Client
-	user    string // whose share of the limits it takes
-	mount   uint64
-	inode   uint64          // 0 unless it was opened by Trees.OpenWriter
-	life    context.Context //nolint:containedctx // io.Writer has no other place for it
-	cancel  context.CancelFunc
-	unwatch func() bool
+	c           *Client
+	user        string // whose share of the limits it takes
+	mount       uint64
+	inode       uint64          // 0 for a writer by path
+	provisional bool            // it has made that inode
+	life        context.Context //nolint:containedctx // io.Writer has no other place for it
+	cancel      context.CancelFunc
+	unwatch     func() bool
 
 	size     atomic.Int64
 	entry    atomic.Pointer[Entry]
@@ -130,7 +131,7 @@ func (w *Writer) writeAt(p []byte, off int64) (int, error) {
 		rest, off = rest[n:], off+int64(n)
 		w.resize(max(w.Size(), off))
 	}
-	if w.inode != 0 && w.jumps >= maxJumps {
+	if w.inode != 0 && !w.provisional && w.jumps >= maxJumps {
 		return len(p), w.save()
 	}
 	return len(p), nil

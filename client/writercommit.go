@@ -104,17 +104,14 @@ func (w *Writer) commit(pieces []int64) error {
 	d, r := w.request(api.DraftOp_DRAFT_OP_COMMIT)
 	r.Offset, r.Commit = last.off, &api.DraftCommit{Strict: w.depends, Attr: wire.FromChange(w.attr), Pieces: pieces, Fence: fence}
 	if w.o.Exclusive || w.o.IfVersion != "" {
-		r.Tag, r.Commit.Strict = []byte(w.wantedTag()), true
+		r.Tag, r.Commit.Strict, r.Commit.Exclusive = []byte(w.wantedTag()), true, w.provisional
 	}
 	r.Commit.Subscriber, r.Commit.Open = w.c.invalidations.subscriber, w.unasked
 	asked := time.Now()
 	reply, err := d.ask(w.life, r, last.data)
 	w.c.entries.invalidate(w.path)
-	if w.o.Exclusive && errors.Is(err, errs.Stale) {
-		err = errs.E(errs.Exists, "", "", errors.New("somebody else has made the file meanwhile, so this one was not stored"))
-	}
 	var e *Entry
-	if err == nil {
+	if err = w.outcome(reply, err); err == nil {
 		e, err = entryOf(reply.GetEntry(), 0, asked)
 	} else if blank && errors.Is(err, errs.Stale) {
 		if e, _, _ = w.c.openWrite(w.life, w.path, &api.OpenWriteRequest{Fresh: true}); e != nil && !e.IsLink() {
@@ -126,6 +123,17 @@ func (w *Writer) commit(pieces []int64) error {
 	}
 	w.rebase(e)
 	return nil
+}
+
+// outcome returns what the answer to a commit means for the writer.
+func (w *Writer) outcome(reply *api.DraftReply, err error) error {
+	switch {
+	case w.provisional && w.wasRemoved(reply.GetEntry(), err):
+		return errs.Errorf(errs.NotFound, "the file was removed while it was written")
+	case w.o.Exclusive && errors.Is(err, errs.Stale):
+		return errs.Errorf(errs.Exists, "somebody else has made the file meanwhile, so this one was not stored")
+	}
+	return err
 }
 
 // settle has write-back upload what was closed since the open, if the under-store is to evaluate a condition.

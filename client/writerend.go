@@ -54,6 +54,7 @@ func (w *Writer) end(why error) error {
 	w.release(w.sent)
 	w.sent = nil
 	w.unreserve()
+	w.removeProvisional(w.life)
 	w.setEntry(w.Entry()) // which is held no longer
 	w.c.writers.leave(w)
 	return w.err

@@ -43,6 +43,11 @@ type WriteOptions struct {
 	// uploads of all that was closed before; a conditional commit does so again, for Config.RetryFor. In
 	// other under-stores it has no effect.
 	Through bool
+	// Provisional has a new file in an existing native or write-back directory appear at the open, empty. Others can then
+	// change its attributes, rename it or remove it, after which a commit is ErrNotFound. Before its first
+	// commit it is not uploaded, and it is removed if the writer ends or is gone for a minute. This has no effect
+	// together with Keep, IfVersion, Pieces or Through, or while the cluster has members of earlier releases.
+	Provisional bool
 }
 
 // Create begins a file that replaces whatever path has when it is closed. ctx is as in
@@ -59,7 +64,10 @@ func (c *Client) OpenWriter(ctx context.Context, path string, o WriteOptions) (*
 		return nil, err
 	}
 	w := &Writer{c: c, user: userOf(ctx), path: path, o: o, attr: o.Attr, depends: o.Keep, changed: true}
-	if err := w.look(ctx); err != nil {
+	if err = w.makeProvisional(ctx); err == nil && !w.provisional {
+		err = w.look(ctx)
+	}
+	if err != nil {
 		return nil, errs.WrapOnce(err, "write", path)
 	}
 	return w.begin(ctx)
@@ -79,10 +87,10 @@ func (w *Writer) begin(ctx context.Context) (*Writer, error) {
 }
 
 // setEntry enters the version that the writer goes on from. The session holds one of a write-back tree,
-// whose tag would mean nothing once it has left that.
+// whose tag would mean nothing once it has left that, and a file that the writer has made provisionally.
 func (w *Writer) setEntry(e *Entry) {
 	w.entry.Store(e)
-	if e != nil && (!e.WriteBack || w.inode != 0 || w.err != nil) {
+	if e != nil && (w.err != nil || !w.provisional && (!e.WriteBack || w.inode != 0)) {
 		e = nil
 	}
 	if e != nil {
@@ -125,9 +133,9 @@ func (w *Writer) look(ctx context.Context) error {
 	return nil
 }
 
-// wantedTag returns the condition IfVersion as the target of the commit knows that version.
+// wantedTag returns the version that the first commit may replace, as its target knows that.
 func (w *Writer) wantedTag() string {
-	if e := w.Entry(); e != nil && w.treeTag != "" && w.o.IfVersion == w.treeTag {
+	if e := w.Entry(); e != nil && (w.provisional || w.treeTag != "" && w.o.IfVersion == w.treeTag) {
 		return e.Tag
 	}
 	return w.o.IfVersion

@@ -38,6 +38,9 @@ func (e nativeProvider) change(ctx context.Context, at namespace.Place, r Reques
 	if dest, _ := e.ns.PlaceOf(r.To); r.Op == Rename && dest.Mount.ID != at.Mount.ID {
 		return nil, crossStore(r.To)
 	}
+	if r.Op == Create && e.reserved.has(r.Path) {
+		return nil, beingCreated()
+	}
 	info, err := e.trees.Edit(ctx, at, r)
 	if err != nil || !exists(info) {
 		return nil, err

@@ -21,6 +21,8 @@ const (
 	Mkdir
 	SetAttr
 	Symlink
+	// Create makes a provisional file, which only trees have.
+	Create
 )
 
 // Request is one change. Its options are those of the SDK.

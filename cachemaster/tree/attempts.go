@@ -110,7 +110,7 @@ func (k *Key) IsOwn(version []byte, maker uint64) bool {
 func (c *change) closeKey(k *Key, n Inode) {
 	for _, b := range []*api.TreeBacklog{k.GetPending(), k.GetNext()} {
 		if b != nil {
-			b.Closed = true
+			b.Closed = !n.GetProvisional()
 		}
 	}
 	c.saveKey(k, n)

@@ -46,6 +46,15 @@ func closedUnless(open bool) closing {
 
 func (k *Key) isOpen() bool { return k.IsPending() && !k.GetPending().GetClosed() }
 
+// reopen has all pending changes of k wait for the close of its file.
+func (k *Key) reopen() {
+	for _, b := range []*api.TreeBacklog{k.GetPending(), k.GetNext(), k.GetPinned().GetNext()} {
+		if b != nil {
+			b.Closed = false
+		}
+	}
+}
+
 // StateOf returns what an object of n depends on; nil if n does not exist.
 func (t *Tx) StateOf(n Inode) *api.TreeState {
 	if !n.Exists() {
@@ -102,11 +111,7 @@ func (c *change) noteMade(n Inode, at place, op *api.TreeMake) {
 	n.Plain = (n.IsDir() || n.Type() == syscall.S_IFREG) && (op.GetPlain() || proto.Size(op.GetAttr()) == 0) && len(at.dir.GetDefaultAcl()) == 0
 	c.saveInode(n)
 	k := c.key(KeyName(at.path, n))
-	for _, b := range []*api.TreeBacklog{k.GetPending(), k.GetNext(), k.GetPinned().GetNext()} {
-		if b != nil { // of a delete, which this file's upload replaces
-			b.Closed = false
-		}
-	}
+	k.reopen() // a pending delete is replaced by this file's upload
 	c.touchKey(k, n, &api.TreeBacklog{Closed: !op.GetOpen() || n.Type() != syscall.S_IFREG})
 }
 
@@ -159,6 +164,9 @@ func (c *change) touchKey(k *Key, n Inode, change *api.TreeBacklog) {
 	c.noteWriter(k, n, change)
 	if k.Pending = joined(k.GetPending(), change); k.GetAttempt() != 0 {
 		k.Next = joined(k.GetNext(), change)
+	}
+	if n.GetProvisional() {
+		k.reopen()
 	}
 	c.review(k, n)
 }

@@ -57,6 +57,7 @@ func (c *change) commitTo(n Inode, op *api.TreeCommit) error {
 		return err
 	}
 	c.pinAll(n)
+	c.endProvisional(n)
 	if err := c.write(n, op); err != nil {
 		return err
 	}

@@ -126,7 +126,7 @@ func (c *change) nameNode(job Snapshot, n Inode, at place) error {
 // fillNode completes an inode that has no name yet.
 func (c *change) fillNode(job Snapshot, n Inode, node *api.TreeNode) error {
 	n.Volume, n.Snapshot, n.ReadOnly = job.GetVolume(), job.ID, !job.GetClone()
-	n.Links, n.Subdirs, n.XattrBytes, n.Flocked, n.RangeLocked = 0, 0, 0, false, false
+	n.Links, n.Subdirs, n.XattrBytes, n.Flocked, n.RangeLocked, n.Provisional = 0, 0, 0, false, false, false
 	n.Version, n.Since = cmp.Or(n.GetVersion(), n.ID), cmp.Or(n.GetSince(), n.ID)
 	c.volume.Inodes++
 	for _, x := range node.GetXattrs() {

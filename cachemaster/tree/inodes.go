@@ -57,7 +57,7 @@ func (n Inode) Attr() *attr.Attr {
 			Number: n.ID, Type: n.Type(), Links: n.HardLinks(), Device: n.GetDevice(), Bytes: n.GetBytes(),
 			Content: n.GetContent(), Version: n.GetVersion(), Since: n.GetSince(), Flocked: n.GetFlocked(), RangeLocked: n.GetRangeLocked(),
 			Unset: attr.Unset(n.GetUnset()), Dropped: n.GetDropped(), Opaque: n.GetOpaque(),
-			ReadOnly: n.GetReadOnly(), HasXattrs: n.GetXattrBytes() > 0, ObjectTag: string(n.GetObjectTag()),
+			ReadOnly: n.GetReadOnly(), HasXattrs: n.GetXattrBytes() > 0, ObjectTag: string(n.GetObjectTag()), Provisional: n.GetProvisional(),
 		},
 	}
 }

@@ -132,6 +132,7 @@ func (c *change) remove(at place) error {
 
 // retire saves an inode that has lost its last name.
 func (c *change) retire(n Inode) {
+	c.endProvisional(n)
 	c.saveInode(n)
 	c.discard(n.ID)
 	c.volume.Inodes--
@@ -152,6 +153,9 @@ func (c *change) make(op *api.TreeMake) (Inode, error) {
 	}
 	n := c.newInode(at, op.GetType())
 	n.Device, n.Target, n.Opaque, n.ByTarget = op.GetDevice(), op.GetTarget(), op.GetOpaque(), op.GetByTarget()
+	if op.GetProvisional() {
+		c.beginProvisional(n, op)
+	}
 	if err := c.saveWith(n, at.dir.inherited(op.GetType(), op.GetAttr())); err != nil {
 		return n, err
 	}

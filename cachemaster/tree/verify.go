@@ -59,6 +59,7 @@ func (p *Pager) Verify(tops []uint64, report func(Problem)) (Verified, error) {
 		v.volumes(counter)
 		v.leftovers()
 		v.keys()
+		v.provisional()
 		for id := range p.owners(segments) {
 			v.used[id] = true
 		}
@@ -109,6 +110,9 @@ func (v *verifier) inode(id uint64) {
 	}
 	if max(id, n.GetVersion()) > v.Tx().Counter() {
 		v.problem(n, "has a number that was not given out yet")
+	}
+	if n.GetProvisional() && v.Tx().get(key(provisional, id)) == nil {
+		v.problem(n, "is provisional, and is not listed so")
 	}
 	v.content(n)
 	v.xattrs(n)

@@ -143,7 +143,7 @@ func (v *volume) urgentUpTo() (n uint64) {
 }
 
 func (v *volume) visitFlushed(b *batch, k *tree.Key, f *flush) bool {
-	if k.GetPending().GetOrder() > f.mark {
+	if k.GetPending().GetOrder() > f.mark || k.In(tree.Open) && b.Target(k).GetProvisional() {
 		return true
 	}
 	refused := b.heldBy(k)

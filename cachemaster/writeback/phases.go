@@ -37,7 +37,7 @@ func visitOpen(b *batch, k *tree.Key) bool {
 	if b.since(k.GetPending().GetSinceNs()) < interval {
 		return false
 	}
-	if k.GetBytes() > 0 && k.GetBytes() < largeFile || b.since(k.GetChangedNs()) >= interval {
+	if k.GetBytes() > 0 && k.GetBytes() < largeFile || b.since(k.GetChangedNs()) >= interval && !b.Target(k).GetProvisional() {
 		b.close = append(b.close, k)
 	}
 	return true

@@ -35,6 +35,7 @@ type MoveOptions struct {
 // Where the under-store cannot rename (a directory in S3, or across under-stores), Move
 // copies and removes file by file, which is not atomic. It records the destination in the
 // file .millrace-move of the source directory, so that repeating the call resumes the move.
+// Of several moves to one name, one wins, and the others fail before they move anything.
 func Move(ctx context.Context, c *client.Client, sources []string, dst string, o MoveOptions) (Stats, error) {
 	if err := CheckSources(sources); err != nil {
 		return Stats{}, err
@@ -149,6 +150,9 @@ func (m *mover) copyLink(ctx context.Context, e *client.Entry, to string) error 
 }
 
 func (m *mover) copyFile(ctx context.Context, e *client.Entry, to string, exclusive bool, sent func(int64)) error {
+	if e.Provisional() {
+		return errs.E(errs.Busy, "move", e.Path, errors.New("it is still being written")).WithHint("repeat the move after its close")
+	}
 	f, err := m.client.OpenEntry(ctx, e)
 	if err != nil {
 		return err

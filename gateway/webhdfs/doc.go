@@ -3,7 +3,7 @@
 //
 // A request is parsed (request.go), its caller is identified (caller.go, token.go, hostnames.go), and
 // the table in operations.go names its handler: status.go, list.go and summary.go describe, read.go and
-// checksum.go read, write.go writes bytes, names.go and attributes.go change the rest. Errors become the
+// checksum.go read, create.go and write.go write bytes, names.go and attributes.go change the rest. Errors become the
 // RemoteExceptions that Hadoop's client knows (errors.go).
 //
 // Operations that move bytes take two requests, as in HDFS. The first one is checked and redirected:
@@ -14,7 +14,8 @@
 //     authorized by itself, and user.name is never read.
 //   - All reads through one redirect get the bytes of one version, or an error.
 //   - A failure after the headers closes the connection, so that no client takes a part for the whole.
-//   - A file is committed only when the body of its request has arrived whole.
+//   - A file is committed only when the body of its request has arrived whole. A new one in a tree is
+//     provisional until then, and its creator's next requests find it (expected.go).
 //   - A token is taken over TLS alone, and is in no log and no error.
 //   - A request takes bounded memory, whatever the size of files and directories.
 package webhdfs

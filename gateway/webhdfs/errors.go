@@ -3,7 +3,9 @@ package webhdfs
 import (
 	"encoding/json"
 	"errors"
+	"fmt"
 	"net/http"
+	"path"
 	"strings"
 
 	"millrace/internal/errs"
@@ -76,6 +78,43 @@ func asLookup(err error) error {
 	return err
 }
 
+func beingCreated(p string) error {
+	return thrown{
+		errs.E(errs.Busy, "change", p, errors.New("it is being created")).WithHint("wait for its close"),
+		exception{"org.apache.hadoop.hdfs.protocol.AlreadyBeingCreatedException", http.StatusForbidden},
+	}
+}
+
+// message begins as that of HDFS does. Clients in other languages than Java go by these words.
+func (c *call) message(err error) string {
+	subject := c.path
+	if e, ok := errors.AsType[*errs.Error](err); ok && path.IsAbs(e.Path) {
+		subject = e.Path
+	}
+	var format string
+	switch kind, missing := errs.KindOf(err), exceptionOf(err) == fileNotFound(); {
+	case exceptionOf(err) == ioException():
+	case missing && kind == errs.IsDir:
+		format = "Path is not a file: %s"
+	case missing:
+		format = "File does not exist: %s"
+	case kind == errs.Exists && c.op == "RENAME":
+		format, subject = "rename destination %s already exists", c.query.Get("destination")
+	case kind == errs.Exists, kind == errs.IsDir && c.op == "CREATE":
+		format = "%s already exists"
+	case kind == errs.NotDir:
+		format = "Parent path is not a directory: %s"
+	case kind == errs.NotEmpty && c.op == "DELETE":
+		format = "`%s is non empty': Directory is not empty"
+	case kind == errs.Permission, kind == errs.ReadOnly:
+		return "Permission denied: " + err.Error()
+	}
+	if format == "" {
+		return err.Error()
+	}
+	return fmt.Sprintf(format+" (%v)", subject, err)
+}
+
 // refuse answers with the RemoteException of an error, and reports whether the answer may be ended.
 //
 // fsspec takes whatever the second request for a range returns as the file's bytes, with any status.
@@ -83,7 +122,7 @@ func asLookup(err error) error {
 func (c *call) refuse(err error) (whole bool) {
 	e := exceptionOf(err)
 	name := e.class[strings.LastIndexAny(e.class, ".$")+1:]
-	document := object{"RemoteException": object{"exception": name, "javaClassName": e.class, "message": err.Error()}}
+	document := object{"RemoteException": object{"exception": name, "javaClassName": e.class, "message": c.message(err)}}
 	if c.word("op") != "OPEN" || !c.redirected() || !c.query.Has("length") {
 		return c.send(e.status, document) == nil
 	}

@@ -17,13 +17,13 @@ import (
 // namer answers the operations that make, move and remove names.
 type namer struct{ client *client.Client }
 
-// newAttr returns the attributes of something new in a directory. An object store gets none, also
-// under write-back, where they would keep the file in the masters' tree for good.
-func newAttr(c *call, dir *client.Entry, mode uint32) (a client.AttrChange) {
-	if dir.Attr.IsKept() && !dir.WriteBack {
-		a.Mode, a.Umasked = &mode, c.umasked(mode)
+// newAttr returns the attributes of something new in a directory. Under write-back it gets none if its mode
+// is the usual one, since they keep it in the masters' tree for good.
+func newAttr(c *call, dir *client.Entry, mode, usual uint32) (a client.AttrChange) {
+	if dir.WriteBack && mode == usual && (dir.Attr == nil || dir.Attr.DefaultACL == "") || !dir.WriteBack && !dir.Attr.IsKept() {
+		return a
 	}
-	if isNative(dir) {
+	if a.Mode, a.Umasked = &mode, c.umasked(mode); hasTree(dir) {
 		a.UID, a.GID = idsOf(&c.who)
 	}
 	return a
@@ -48,7 +48,7 @@ func makeDirs(ctx context.Context, cl *client.Client, c *call, p string, mode ui
 	case !above.Dir:
 		return nil, errs.E(errs.NotDir, "mkdir in", above.Path, nil)
 	}
-	return cl.Mkdir(ctx, p, client.MkdirOptions{Parents: true, Attr: newAttr(c, above, mode)})
+	return cl.Mkdir(ctx, p, client.MkdirOptions{Parents: true, Attr: newAttr(c, above, mode, dirMode)})
 }
 
 func (n namer) mkdirs(ctx context.Context, c *call) error {

@@ -23,7 +23,7 @@ type operation struct {
 }
 
 // operations returns all that are supported, by name.
-func operations(cl *client.Client, h *httpd.Server, ahead *lookahead.Lister) map[string]operation {
+func operations(cl *client.Client, h *httpd.Server, ahead *lookahead.Lister, expected *expectedFiles) map[string]operation {
 	const get, put, post, read, write = http.MethodGet, http.MethodPut, http.MethodPost, access.Read, access.Write
 	accounts, places := newAccounts(), newLocality(cl)
 	describe, reads, writes := describer{cl, accounts}, reader{cl, h, places, ahead}, writer{cl, h}
@@ -47,7 +47,7 @@ func operations(cl *client.Client, h *httpd.Server, ahead *lookahead.Lister) map
 		"GETFILEBLOCKLOCATIONS": {method: get, needs: read, do: places.blockLocations},
 		"GET_BLOCK_LOCATIONS":   {method: get, needs: read, do: places.locatedBlocks},
 
-		"CREATE":   {method: put, needs: write, redirects: true, do: writes.create},
+		"CREATE":   {method: put, needs: write, redirects: true, do: creator{writes, expected}.create},
 		"APPEND":   {method: post, needs: write, redirects: true, do: writes.append},
 		"TRUNCATE": {method: post, needs: write, do: writes.truncate},
 		"CONCAT":   {method: post, needs: write, do: writes.concat},

@@ -29,6 +29,8 @@ type call struct {
 	// malformed is the error of the first parameter that could not be parsed. Handlers return it
 	// when they have read theirs.
 	malformed error
+	// counted is how much of countBudget the answer has used.
+	counted int
 
 	status   int // 0: nothing was sent yet
 	sent     httpd.Sent
@@ -39,6 +41,9 @@ func (c *call) parse() (err error) {
 	p, ok := strings.CutPrefix(c.r.URL.Path, pathPrefix)
 	if !ok || p != "" && p[0] != '/' {
 		return errs.Errorf(errs.Invalid, "this is a WebHDFS gateway, whose paths begin with %s/", pathPrefix)
+	}
+	if goesUp(p) {
+		return errs.Errorf(errs.Invalid, `Invalid path name %.200q: it has ".."`, p)
 	}
 	c.path = path.Clean("/" + p)
 	query, err := url.ParseQuery(c.r.URL.RawQuery)
@@ -53,8 +58,15 @@ func (c *call) parse() (err error) {
 	return nil
 }
 
+// goesUp reports whether a path has "..", which HDFS refuses too. Cleaning it would have a
+// missing name stand for its directory.
+func goesUp(p string) bool { return strings.Contains(p+"/", "/../") }
+
 // redirected reports whether this is the second request of an operation.
 func (c *call) redirected() bool { return c.word(paramData) == "TRUE" }
+
+// fromJava reports whether the caller seems to be Hadoop's own client.
+func (c *call) fromJava() bool { return strings.Contains(c.r.UserAgent(), "Java/") }
 
 // target returns what the audit log names as the object of the request.
 func (c *call) target() string {
@@ -129,7 +141,7 @@ func (c *call) permission(otherwise uint32) uint32 {
 
 // absolute returns a path that the parameter has or lists, in its clean form.
 func (c *call) absolute(name, p string) string {
-	if !path.IsAbs(p) {
+	if !path.IsAbs(p) || goesUp(p) {
 		c.reject(name)
 	}
 	return path.Clean(p)

@@ -7,7 +7,6 @@ import (
 	"net/http"
 	"net/url"
 	"strconv"
-	"strings"
 	"sync"
 	"time"
 
@@ -27,7 +26,7 @@ type object = map[string]any
 // begin sends the status and the headers. A negative length is not known.
 func (c *call) begin(status int, contentType string, length int64) {
 	c.w.Header().Set("Content-Type", contentType)
-	if strings.Contains(c.r.UserAgent(), "Java/") {
+	if c.fromJava() {
 		// The jars of Hadoop 3.5.0 that Spark ships lack the class that parses a type, and need none.
 		c.w.Header()["Content-Type"] = nil
 	}

@@ -40,6 +40,7 @@ type Deps struct {
 type Server struct {
 	http       *httpd.Server
 	ahead      *lookahead.Lister
+	expected   *expectedFiles
 	hosts      hostNames
 	callers    callers
 	operations map[string]operation
@@ -57,12 +58,12 @@ func New(cfg Config, d Deps, log *slog.Logger, reg prometheus.Registerer) (*Serv
 		return nil, fmt.Errorf("WebHDFS gateway: %w", err)
 	}
 	h := httpd.New(d.Listener, httpd.Limits{MaxRequests: d.MaxRequests, Stall: stallTimeout}, d.Judge.Transport)
-	ahead := lookahead.New(d.Client, nil)
+	ahead, expected := lookahead.New(d.Client, nil), &expectedFiles{stat: d.Client.Stat}
 	return &Server{
-		http: h, ahead: ahead, metrics: m, log: log,
+		http: h, ahead: ahead, expected: expected, metrics: m, log: log,
 		hosts:      newHostNames(cfg, net.DefaultResolver.LookupAddr),
 		callers:    callers{judge: d.Judge, writeUIDs: d.WriteUIDs, http: h},
-		operations: operations(d.Client, h, ahead),
+		operations: operations(d.Client, h, ahead, expected),
 	}, nil
 }
 
@@ -124,6 +125,11 @@ func (s *Server) answer(ctx context.Context, c *call) error {
 		return errs.Errorf(errs.Invalid, "%s is sent with %s", name, op.method)
 	}
 	movesBytes := op.redirects && c.redirected()
+	if !movesBytes {
+		if err := s.expected.await(ctx, c); err != nil {
+			return err
+		}
+	}
 	if err := s.http.Enter(ctx, c.who.share, movesBytes); err != nil {
 		return err
 	}

@@ -9,6 +9,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/cespare/xxhash/v2"
+
 	"millrace/client"
 	"millrace/internal/access"
 	"millrace/internal/attr"
@@ -23,6 +25,11 @@ const (
 
 	fileMode = 0o644
 	dirMode  = 0o755
+
+	// countBudget bounds the names that one request lists for childrenNum. Each directory counts as dirCost more.
+	countBudget, dirCost = 4096, 32
+	// uncounted is the childrenNum that Hadoop's client has for an unknown one.
+	uncounted = -1
 )
 
 // describer answers the operations that change nothing and move no bytes.
@@ -42,6 +49,8 @@ type fileStatus struct {
 	ModificationTime int64  `json:"modificationTime"`
 	BlockSize        int64  `json:"blockSize"`
 	Replication      int    `json:"replication"`
+	FileID           uint64 `json:"fileId"`
+	ChildrenNum      int    `json:"childrenNum"`
 }
 
 // statusOf describes the request's path or one of its children. A symbolic link is what it leads to.
@@ -69,7 +78,34 @@ func (d describer) statusOf(ctx context.Context, c *call, e *client.Entry) fileS
 		s.AccessTime = millis(e.Attr.ATime)
 	}
 	s.Permission = strconv.FormatUint(uint64(mode), 8)
+	s.FileID, s.ChildrenNum = fileID(e), d.countChildren(ctx, c, e)
 	return s
+}
+
+// fileID returns the inode number, or else a hash of the path that JavaScript's numbers can hold.
+func fileID(e *client.Entry) uint64 {
+	if inode := e.Inode(); inode != nil {
+		return inode.Number
+	}
+	return xxhash.Sum64String(e.Path)>>12 | 1<<52
+}
+
+// countChildren takes a listing, so it counts only where that is cheap: in native directories, and under
+// write-back in the one that was asked for. Hadoop's FileStatus has no use for the number.
+func (d describer) countChildren(ctx context.Context, c *call, e *client.Entry) (n int) {
+	if !e.Dir {
+		return 0
+	}
+	if cheap := isNative(e) || e.WriteBack && e.Path == c.path; !cheap || c.fromJava() || c.counted >= countBudget {
+		return uncounted
+	}
+	defer func() { c.counted += dirCost }()
+	for _, err := range c.who.List(ctx, d.client, e.Path, client.ListOptions{Ordered: true}) {
+		if n, c.counted = n+1, c.counted+1; err != nil || c.counted > countBudget {
+			return uncounted
+		}
+	}
+	return n
 }
 
 // has reports whether an attribute of an entry is kept, and has been set.
@@ -126,6 +162,9 @@ func (d describer) space(ctx context.Context, c *call) error {
 }
 
 func isNative(e *client.Entry) bool { return e.Inode() != nil && !e.WriteBack }
+
+// hasTree reports whether an entry is native or under write-back.
+func hasTree(e *client.Entry) bool { return e.Inode() != nil || e.WriteBack }
 
 func serverDefaults(_ context.Context, c *call) error {
 	const crc32C = 2

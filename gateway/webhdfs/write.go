@@ -6,8 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net/http"
-	"path"
 	"slices"
 	"strings"
 
@@ -24,57 +22,8 @@ type writer struct {
 	http   *httpd.Server
 }
 
-// create answers CREATE. Its first request already refuses what is going to fail, since Hadoop
-// reads the answer to the second only when the program closes the file.
-func (w writer) create(ctx context.Context, c *call) error {
-	overwrite := c.boolean("overwrite", false) || slices.Contains(c.words("createflag"), "OVERWRITE")
-	mode, parents := c.permission(fileMode), c.boolean("createparent", true)
-	if c.malformed != nil {
-		return c.malformed
-	}
-	dir, err := w.client.Stat(ctx, path.Dir(c.path), client.StatOptions{ConfirmMissing: true})
-	if parents && errs.KindOf(err) == errs.NotFound {
-		dir, err = makeDirs(ctx, w.client, c, path.Dir(c.path), dirMode)
-	}
-	switch {
-	case err != nil:
-		return err
-	case !dir.Dir:
-		return errs.E(errs.NotDir, "create", c.path, fmt.Errorf("%s is a file", dir.Path))
-	case !c.redirected():
-		if err := w.checkName(ctx, c.path, dir, overwrite); err != nil {
-			return err
-		}
-		return c.redirect(ctx, c.r.Host, nil)
-	}
-	f, err := w.client.OpenWriter(ctx, c.path, client.WriteOptions{Exclusive: !overwrite, Attr: newAttr(c, dir, mode)})
-	if err != nil {
-		return err
-	}
-	defer f.Abort()
-	if err := w.receive(c, f, f.Write); err != nil {
-		return err
-	}
-	c.begin(http.StatusCreated, typeBytes, 0)
-	return nil
-}
-
-func (w writer) checkName(ctx context.Context, p string, dir *client.Entry, overwrite bool) error {
-	switch e, err := w.client.Stat(ctx, p, client.StatOptions{}); {
-	case err != nil && !isMissing(err):
-		return err
-	case err == nil && e.Dir:
-		return errs.E(errs.IsDir, "create", p, nil)
-	case err == nil && !overwrite:
-		return errs.E(errs.Exists, "create", p, nil)
-	case !dir.Writable && (err != nil || !e.Writable):
-		return errs.E(errs.ReadOnly, "create", p, nil).WithHint("`millrace ufs set` with write=through or write=back makes an under-store writable")
-	}
-	return nil
-}
-
-// receive passes the body of the request to write, and commits the file.
-func (w writer) receive(c *call, f *client.Writer, write func([]byte) (int, error)) error {
+// receive passes the body of the request to write, and then calls commit.
+func (w writer) receive(c *call, write func([]byte) (int, error), commit func() error) error {
 	buf := w.http.Buffer()
 	defer w.http.Reuse(buf)
 	for body, filled := w.http.Body(c.w, c.r), 0; ; {
@@ -91,7 +40,7 @@ func (w writer) receive(c *call, f *client.Writer, write func([]byte) (int, erro
 			filled = 0
 		}
 		if ended {
-			return c.keepAlive(f.Close)
+			return c.keepAlive(commit)
 		}
 	}
 }
@@ -99,11 +48,18 @@ func (w writer) receive(c *call, f *client.Writer, write func([]byte) (int, erro
 // edit opens the request's file, which must exist, with its bytes.
 func (w writer) edit(ctx context.Context, c *call) (*client.Writer, error) {
 	f, err := w.client.OpenWriter(ctx, c.path, client.WriteOptions{Keep: true})
-	if err == nil && f.Entry() == nil {
-		f.Abort()
+	switch {
+	case err != nil:
+		return nil, asLookup(err)
+	case f.Entry() == nil:
 		err = errs.E(errs.NotFound, "write", c.path, nil)
+	case f.Entry().Provisional():
+		err = beingCreated(c.path)
+	default:
+		return f, nil
 	}
-	return f, asLookup(err)
+	f.Abort()
+	return nil, err
 }
 
 // append answers APPEND.
@@ -116,7 +72,7 @@ func (w writer) append(ctx context.Context, c *call) error {
 	if !c.redirected() {
 		return c.redirect(ctx, c.r.Host, nil)
 	}
-	return c.done(w.receive(c, f, f.Append))
+	return c.done(w.receive(c, f.Append, f.Close))
 }
 
 // truncate answers TRUNCATE. True says that the file needs no recovery.
@@ -191,6 +147,8 @@ func (w writer) copyInto(ctx context.Context, to *client.Writer, p string) (vers
 	}
 	if !e.Writable {
 		return "", errs.E(errs.ReadOnly, "concatenate", p, nil)
+	} else if e.Provisional() {
+		return "", beingCreated(p)
 	}
 	from, err := w.client.OpenEntry(ctx, e)
 	if err != nil {

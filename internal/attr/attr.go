@@ -96,6 +96,8 @@ type Inode struct {
 	Opaque bool
 	// ReadOnly says that it belongs to a snapshot.
 	ReadOnly bool
+	// Provisional says that the file is empty until its writer commits it, and is removed if that fails.
+	Provisional bool
 	// HasXattrs says that it has extended attributes.
 	HasXattrs bool
 	// ObjectTag is the version tag of the object that it was made of, until its bytes change.

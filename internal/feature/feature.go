@@ -79,6 +79,8 @@ const (
 	LinkOrigins = "link-origins"
 	// ACLs has trees keep POSIX ACLs.
 	ACLs = "acls"
+	// Provisional has trees show a new file before its first commit, and remove it if none comes.
+	Provisional = "provisional-files"
 )
 
 // Feature is something that all members of some kinds must know before it is
@@ -128,6 +130,7 @@ func All() []Feature {
 		{Name: JobAccounts, Does: "applies file modes to the copies and snapshots of local users"},
 		{Name: LinkOrigins, Does: "authorizes symbolic links of unknown origin by their targets"},
 		{Name: ACLs, Does: "keeps POSIX ACLs on native and write-back paths", Workers: true},
+		{Name: Provisional, Does: "shows new WebHDFS files before they are closed", Workers: true},
 	}
 }
 

@@ -184,9 +184,18 @@ func TestSparkWritesATable(t *testing.T) {
 	testmode.Long(t)
 	t.Parallel()
 	s, b := newBucketSite(t)
-	spark, err := newJava(t, hadoop.Spark, nil).StartSpark(t.Context())
+	s.run(t, "mkdir", "/back/events")
+	j := newJava(t, hadoop.Spark, nil)
+	j.Options = append(j.Options, "-Dspark.eventLog.enabled=true", "-Dspark.eventLog.dir="+s.uri()+"/back/events")
+	spark, err := j.StartSpark(t.Context())
 	must.OK(t, err)
-	defer func() { must.OK(t, spark.Close()) }()
+	defer func() {
+		must.OK(t, spark.Close())
+		var logs struct{ ContentSummary struct{ Length int } }
+		if s.decode(t, "GET /back/events?op=GETCONTENTSUMMARY", &logs); logs.ContentSummary.Length == 0 {
+			t.Error("the event log is empty")
+		}
+	}()
 	sql := func(format string, args ...any) string {
 		t.Helper()
 		rows, err := spark.SQL(fmt.Sprintf(format, args...))
@@ -213,11 +222,13 @@ func TestSparkWritesATable(t *testing.T) {
 	}
 }
 
-func TestFsspec(t *testing.T) {
+func TestPythonClients(t *testing.T) {
 	testmode.Long(t)
 	t.Parallel()
 	python, s := testenv.Python(t), newNativeSite(t, nil)
-	if out, err := exec.CommandContext(bounded(t), python, "fsspec_client.py", s.address()).CombinedOutput(); err != nil {
-		t.Errorf("%v\n%s", err, out)
+	for _, script := range []string{"fsspec_client.py", "hdfs_client.py"} {
+		if out, err := exec.CommandContext(bounded(t), python, script, s.address()).CombinedOutput(); err != nil {
+			t.Errorf("%s: %v\n%s", script, err, out)
+		}
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"net/url"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 
 	"golang.org/x/sync/errgroup"
@@ -22,10 +23,10 @@ import (
 // everywhere holds on each kind of writable under-store, whose path replaces @.
 const everywhere = `
 	PUT @/d/e/f?op=CREATE < 0123
-	PUT @/d/e/f?op=CREATE < x => FileAlreadyExistsException
+	PUT @/d/e/f?op=CREATE < x => FileAlreadyExistsException: @/d/e/f already exists
 	PUT @/d/e/f?op=CREATE&data=true < x => FileAlreadyExistsException
 	PUT @/d/e?op=CREATE&overwrite=true => FileAlreadyExistsException
-	PUT @/d/e/f/g?op=CREATE => ParentNotDirectoryException
+	PUT @/d/e/f/g?op=CREATE => ParentNotDirectoryException: Parent path is not a directory
 	PUT @/none/f?op=CREATE&createparent=false => FileNotFoundException
 	POST @/d/e/f?op=APPEND < 456789
 	POST @/d/none?op=APPEND < x => FileNotFoundException
@@ -33,14 +34,19 @@ const everywhere = `
 	GET @/d/e/f?op=OPEN&offset=10
 	GET @/d/e/f?op=OPEN&offset=11 => EOFException
 	GET @/d/e/f?op=OPEN&offset=-5 => IllegalArgumentException
-	GET @/d?op=OPEN => FileNotFoundException
+	GET @/d?op=OPEN => FileNotFoundException: Path is not a file: @/d
 	POST @/d/e/f?op=TRUNCATE&newlength=11 => IllegalArgumentException
 	POST @/d/e/f?op=TRUNCATE&newlength=2 => true
 	PUT @/d/a%20b+%25%C3%BC?op=CREATE < ab
 	GET @/d?op=LISTSTATUS => "pathSuffix":"a b+%ü","type":"FILE","length":2
 	GET @/d/e/f?op=LISTSTATUS => "pathSuffix":"","type":"FILE"
 	GET @/d/e/f?op=LISTSTATUS_BATCH => "pathSuffix":"","type":"FILE"
-	GET @/none?op=LISTSTATUS => FileNotFoundException
+	GET @/none?op=LISTSTATUS => FileNotFoundException: File does not exist: @/none
+	DELETE @/d/none/..?op=DELETE&recursive=true => Invalid path name
+	DELETE @/d/none/%2E%2E/?op=DELETE&recursive=true => Invalid path name
+	PUT @/d/e?op=RENAME&destination=@/d/../x => IllegalArgumentException
+	GET @/d/..x?op=GETFILESTATUS => FileNotFoundException
+	GET @/d/e/f?op=GETFILESTATUS => "childrenNum":0
 	GET @/d/e/f/g?op=GETFILESTATUS => FileNotFoundException
 	POST @/d/e/f?op=CONCAT&sources=@/d/e/f => IllegalArgumentException
 	POST @/d/e/f?op=CONCAT&sources=@/d/a%20b%2B%25%C3%BC,@/none => FileNotFoundException
@@ -158,6 +164,27 @@ func TestOperations(t *testing.T) {
 				GET @?op=GETCONTENTSUMMARY => "directoryCount":2,"ecPolicy":"","fileCount":2`, "@", fmt.Sprint("/through/half", i)))
 		}
 	})
+	t.Run("a rename that broke off before it had its destination", func(t *testing.T) {
+		s.play(t, strings.ReplaceAll(`
+			PUT @/a/.millrace-move?op=CREATE < unclaimed @/to
+			PUT @/b/.millrace-move?op=CREATE < unclaimed @/to
+			PUT @/c/.millrace-move?op=CREATE < unclaimed @/to
+			PUT @/to/.millrace-move-from?op=CREATE < @/b
+			PUT @/b/f?op=CREATE < b
+			PUT @/c/f?op=CREATE < c
+			PUT @/a?op=RENAME&destination=@/to => false
+			PUT @/b?op=RENAME&destination=@/to => true
+			PUT @/c?op=RENAME&destination=@/to&renameoptions=OVERWRITE => rename destination @/to already exists
+			GET @/to/f?op=OPEN => b
+			GET @?op=GETCONTENTSUMMARY => "directoryCount":4,"ecPolicy":"","fileCount":2`, "@", "/through/unclaimed"))
+	})
+	t.Run("two renames to one name", func(t *testing.T) {
+		for _, option := range []string{"NONE", "OVERWRITE"} {
+			for _, to := range []string{"/through", "/native", "/back", "/local"} {
+				s.raceRenames(t, "/through/race"+to+option, to+"/"+option, option)
+			}
+		}
+	})
 	t.Run("an upload that breaks off", func(t *testing.T) {
 		conn, err := new(net.Dialer).DialContext(t.Context(), "tcp", s.address())
 		must.OK(t, err)
@@ -168,6 +195,31 @@ func TestOperations(t *testing.T) {
 		_, _ = io.ReadAll(conn)
 		s.play(t, "GET /native/v?op=OPEN => other")
 	})
+}
+
+// raceRenames renames three directories below from at once. One wins, and the others stay as they were.
+func (s *site) raceRenames(t *testing.T, from, to, option string) {
+	t.Helper()
+	answers := make([]string, 3)
+	for i := range answers {
+		s.play(t, fmt.Sprintf("PUT %s/%d/part?op=CREATE < task %[2]d", from, i))
+	}
+	var renames sync.WaitGroup
+	for i := range answers {
+		renames.Go(func() {
+			answers[i] = s.send(t, fmt.Sprintf("PUT %s/%d?op=RENAME&destination=%s&renameoptions=%s", from, i, to, option), "")
+		})
+	}
+	if renames.Wait(); !slices.Contains(answers, "") {
+		t.Fatalf("no rename to %s has won: %q", to, answers)
+	}
+	for i, answer := range answers {
+		dir := fmt.Sprint(from, "/", i)
+		if answer == "" {
+			dir = to
+		}
+		s.play(t, fmt.Sprintf("GET %s/part?op=OPEN => task %d\nGET %[1]s?op=GETCONTENTSUMMARY => \"fileCount\":1,", dir, i))
+	}
 }
 
 func TestOperationsOnHDFS(t *testing.T) {

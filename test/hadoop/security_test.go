@@ -22,23 +22,26 @@ import (
 	"millrace/test/harness"
 )
 
+// as returns a caller who is a user of this host, and claims to be root.
+func (s *site) as(t *testing.T, uid int) caller {
+	t.Helper()
+	c := newCaller(t, s.base, &http.Transport{DialContext: func(ctx context.Context, network, address string) (net.Conn, error) {
+		return testenv.DialAs(ctx, uid, network, address)
+	}})
+	c.query = "&user.name=root&doas=root"
+	return c
+}
+
 func TestCallersWithoutSecurity(t *testing.T) {
 	testenv.Require(t, testenv.Root)
 	t.Parallel()
 	s := newNativeSite(t, nil)
-	as := func(uid int) caller {
-		c := newCaller(t, s.base, &http.Transport{DialContext: func(ctx context.Context, network, address string) (net.Conn, error) {
-			return testenv.DialAs(ctx, uid, network, address)
-		}})
-		c.query = "&user.name=root&doas=root"
-		return c
-	}
-	as(4001).play(t, `
+	s.as(t, 4001).play(t, `
 		PUT /d/f?op=CREATE < bytes
 		GET /d?op=GETFILESTATUS => "owner":"4001"
 		GET /?op=GETHOMEDIRECTORY => /user/4001
 		GET /?op=GETDELEGATIONTOKEN => {"Token":null}`)
-	reader := as(4002)
+	reader := s.as(t, 4002)
 	for _, change := range []string{
 		"PUT /g?op=CREATE", "PUT /g?op=CREATE&data=true", "POST /d/f?op=APPEND&data=true", "POST /d/f?op=TRUNCATE&newlength=0", "PUT /e?op=MKDIRS",
 		"PUT /d?op=RENAME&destination=/e", "DELETE /d/f?op=DELETE", "PUT /d/f?op=SETOWNER&owner=4002", "GET /d/f?op=CHECKACCESS&fsaction=-w-",
@@ -49,7 +52,7 @@ func TestCallersWithoutSecurity(t *testing.T) {
 		wantText(t, s.send(t, "POST /d/f?op=TRUNCATE&newlength=0", "", header), "AccessControlException", "web page")
 	}
 	reader.play(t, "GET /d/f?op=OPEN => bytes")
-	as(4001).play(t, "PUT /d/f?op=SETPERMISSION&permission=600")
+	s.as(t, 4001).play(t, "PUT /d/f?op=SETPERMISSION&permission=600")
 	wantText(t, reader.send(t, "GET /d/f?op=CHECKACCESS&fsaction=r--", ""), "AccessControlException", "mode")
 }
 
@@ -99,7 +102,8 @@ func TestTokens(t *testing.T) {
 		GET /home?op=GETFILESTATUS => DIRECTORY
 		GET /home/bob?op=GETFILESTATUS => AccessControlException
 		GET /home/none?op=GETFILESTATUS => AccessControlException
-		GET /home/ann/../bob/f?op=OPEN&data=true => AccessControlException
+		GET /home/ann/../bob/f?op=OPEN&data=true => Invalid path name
+		GET /home/bob/f?op=OPEN&data=true => AccessControlException: Permission denied
 		GET /home?op=GETCONTENTSUMMARY => AccessControlException
 		PUT /home/ann/d?op=RENAME&destination=/home/bob => AccessControlException
 		POST /home/ann/d/f?op=CONCAT&sources=/home/bob/f => AccessControlException

@@ -31,8 +31,8 @@ func (g *Guard) Edit(ctx context.Context, r edit.Request, announce func(edit.Fou
 // edit authorizes a request, and gives it the attributes that the account may set.
 func (c *Checker) edit(ctx context.Context, at place, r *edit.Request) (err error) {
 	switch r.Op {
-	case edit.Mkdir, edit.Symlink:
-		if r.Attr, err = c.owned(at, r.Attr, true), c.make(at); err == nil && r.Parents {
+	case edit.Mkdir, edit.Symlink, edit.Create:
+		if r.Attr, err = c.owned(at, r.Attr, r.Op != edit.Create), c.make(at); err == nil && r.Parents {
 			err = c.makeParents(ctx, at)
 		}
 	case edit.Remove:

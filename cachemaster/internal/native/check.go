@@ -30,7 +30,7 @@ type check struct {
 func (c *check) authorize(op *api.TreeOp) error {
 	var err error
 	switch rename := op.GetRename(); {
-	case op.GetMake() != nil:
+	case op.GetMake() != nil && !op.GetMake().GetProvisional(): // see Service.Edit
 		c.verb, err = "make", c.name(op.GetMake().GetAt())
 	case op.GetUnlink() != nil:
 		c.verb, err = "remove", c.name(op.GetUnlink().GetAt())

@@ -23,6 +23,11 @@ const requestSize = 16
 
 // Edit implements edit.Trees.
 func (s *Service) Edit(ctx context.Context, at namespace.Place, r edit.Request) (info ufs.Info, err error) {
+	if r.Op == edit.Create {
+		if err := s.admitProvisional(ctx, at); err != nil {
+			return info, err
+		}
+	}
 	if at.Mount.Back != nil {
 		return s.editOver(ctx, at, &r)
 	}
@@ -71,13 +76,9 @@ func requestKey(r *edit.Request) []byte {
 // rename, below the mount.
 func resolve(t *tree.Tx, at namespace.Place, to string, r *edit.Request, op *api.TreeOp) error {
 	volume := at.Mount.ID
-	if r.Op == edit.Mkdir || r.Op == edit.Symlink {
+	if r.Op == edit.Mkdir || r.Op == edit.Symlink || r.Op == edit.Create {
 		name, err := nameOf(t, volume, at.Path)
-		made := &api.TreeMake{At: name, Type: syscall.S_IFDIR, Attr: wire.FromChange(r.Attr)}
-		if r.Op == edit.Symlink {
-			made.Type, made.Target, made.Origin = syscall.S_IFLNK, []byte(r.To), []byte(r.Attr.Origin)
-		}
-		op.Change = &api.TreeOp_Make{Make: made}
+		op.Change = &api.TreeOp_Make{Make: makeOf(r, name)}
 		return err
 	}
 	n, err := t.Resolve(volume, at.Path, false)
@@ -105,6 +106,18 @@ func resolve(t *tree.Tx, at namespace.Place, to string, r *edit.Request, op *api
 	default:
 		return errs.Errorf(errs.Unsupported, "this master does not know the change number %d", r.Op)
 	}
+}
+
+// makeOf returns the operation for a request that makes an inode.
+func makeOf(r *edit.Request, at *api.TreeName) *api.TreeMake {
+	made := &api.TreeMake{At: at, Type: syscall.S_IFDIR, Attr: wire.FromChange(r.Attr)}
+	if r.Op == edit.Symlink {
+		made.Type, made.Target, made.Origin = syscall.S_IFLNK, []byte(r.To), []byte(r.Attr.Origin)
+	}
+	if r.Op == edit.Create {
+		made.Type, made.Open, made.Provisional = syscall.S_IFREG, true, true
+	}
+	return made
 }
 
 // nameOf returns the last name of a path, in its directory. That of the root is taken.

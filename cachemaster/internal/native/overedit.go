@@ -21,10 +21,10 @@ func (s *Service) editOver(ctx context.Context, at namespace.Place, r *edit.Requ
 	o := over{mount: at.Mount, op: &api.TreeOp{Volume: at.Mount.ID, Request: requestKey(r)}, paths: []string{r.Path}, awaited: true}
 	name, ifTag := &api.TreeName{Path: []byte(r.Path)}, s.ownTag(ctx, r)
 	switch r.Op {
-	case edit.Mkdir:
-		o.op.Change, o.imply = &api.TreeOp_Make{Make: &api.TreeMake{At: name, Type: syscall.S_IFDIR, Attr: wire.FromChange(r.Attr)}}, r.Parents
+	case edit.Mkdir, edit.Create:
+		o.op.Change, o.imply = &api.TreeOp_Make{Make: makeOf(r, name)}, r.Parents
 	case edit.Symlink:
-		made := &api.TreeMake{At: name, Type: syscall.S_IFLNK, Attr: wire.FromChange(r.Attr), Target: []byte(r.To), Origin: []byte(r.Attr.Origin)}
+		made := makeOf(r, name)
 		if err := s.markLink(ctx, at.Mount, r.Path, made); err != nil {
 			return ufs.Info{}, err
 		}

@@ -2,6 +2,7 @@ package native
 
 import (
 	"context"
+	"errors"
 	"slices"
 
 	"millrace/api"
@@ -22,17 +23,17 @@ const (
 	maxPurged = 1024
 )
 
-// Run ends the sessions whose leases have run out, and frees what was removed, until ctx ends.
+// Run ends the sessions whose leases have run out, and frees what was removed or abandoned, until ctx ends.
 // This master leads.
 func (s *Service) Run(ctx context.Context) {
 	defer s.leases.forget()
 	defer s.use.setCensus(nil)
-	var counters [graceTicks + 1]uint64 // at the last ticks, the oldest first
+	var past ticks
 	for failing := false; await.Sleep(ctx, s.Clock, session.RenewEvery) == nil; {
 		if !s.hasSessions() {
 			continue
 		}
-		err := s.tick(ctx, counters[:])
+		err := s.tick(ctx, &past)
 		if err != nil && !failing && ctx.Err() == nil {
 			s.Log.WarnContext(ctx, "removed native files are not freed; retrying", "error", err)
 		}
@@ -40,12 +41,20 @@ func (s *Service) Run(ctx context.Context) {
 	}
 }
 
-func (s *Service) tick(ctx context.Context, counters []uint64) error {
+// ticks is what the leader remembers of its last ones.
+type ticks struct {
+	counters [graceTicks + 1]uint64 // the oldest first
+	unheld   unheld
+}
+
+func (s *Service) tick(ctx context.Context, past *ticks) error {
+	counters := past.counters[:]
 	var c census
 	var restored bool
 	err := s.Store.Trees(func(t *tree.Tx) error {
 		counters[copy(counters, counters[1:])] = t.Counter()
 		c, restored = s.leases.tick(t, counters[0]), t.Restored()
+		past.unheld = past.unheld.tick(t, c.open)
 		return nil
 	})
 	if err == nil && restored {
@@ -61,7 +70,7 @@ func (s *Service) tick(ctx context.Context, counters []uint64) error {
 		}
 		s.Log.InfoContext(ctx, "a session has expired", "session", id)
 	}
-	return s.purge(ctx, c)
+	return errors.Join(s.purge(ctx, c), s.removeAbandoned(ctx, past.unheld))
 }
 
 // census is what the leases say at one tick.

@@ -113,7 +113,7 @@ func (d *draft) describe(r Request) (*api.TreeCommit, error) {
 	strict := r.GetCommit().GetStrict()
 	if r.GetAppend() {
 		c.AppendFrom, c.Size = &r.BaseLength, max(d.reach, r.GetBaseLength())
-	} else if c.Conditional = strict && r.GetInode() == 0; !strict || c.GetConditional() && r.GetBaseLength() == 0 {
+	} else if c.Conditional = strict && (r.GetInode() == 0 || r.GetCommit().GetExclusive()); !strict || c.GetConditional() && r.GetBaseLength() == 0 {
 		c.Cut = new(int64(0))
 	}
 	if d.staging != nil && d.staging.object != nil { // it has the base too, so it cannot be merged with what others have written
