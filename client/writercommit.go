@@ -96,7 +96,7 @@ func (w *Writer) commit(pieces []int64) error {
 	}
 	last, err := w.lastBytes(pieces == nil)
 	if err == nil {
-		err = w.settle()
+		err = cmp.Or(w.settle(), w.checkNotSuperseded())
 	}
 	if err != nil {
 		return w.end(err)

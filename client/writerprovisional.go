@@ -10,7 +10,7 @@ import (
 )
 
 // Provisional reports whether the entry is a new file that its writer has not committed yet; see WriteOptions.Provisional.
-func (e *Entry) Provisional() bool { return e.Inode() != nil && e.Inode().Provisional }
+func (e *Entry) Provisional() bool { return e.Attr.IsProvisional() }
 
 // Provisional reports whether WriteOptions.Provisional has had its effect.
 func (w *Writer) Provisional() bool { return w.provisional }
@@ -19,6 +19,9 @@ func (w *Writer) Provisional() bool { return w.provisional }
 func (w *Writer) makeProvisional(ctx context.Context) error {
 	if o := w.o; !o.Provisional || o.Keep || o.IfVersion != "" || o.Pieces || o.Through {
 		return nil
+	}
+	if err := w.c.trees.CheckWriterLimit(ctx); err != nil {
+		return err
 	}
 	e, err := w.c.edit(ctx, "write", w.path, &api.EditRequest{Op: api.EditOp_EDIT_OP_CREATE, Attr: wire.FromChange(w.attr)})
 	switch {
@@ -29,6 +32,19 @@ func (w *Writer) makeProvisional(ctx context.Context) error {
 		w.entry.Store(e)
 	}
 	return err
+}
+
+// checkNotSuperseded refuses the first commit of a file that another writer has committed, and that has moved
+// since. It is that writer's result, as when a task is repeated and its first attempt ends late.
+func (w *Writer) checkNotSuperseded() error {
+	if !w.provisional || !w.Entry().Provisional() || w.o.Exclusive {
+		return nil
+	}
+	e, err := w.c.trees.Stat(w.life, w.inode)
+	if err != nil || e.Provisional() || e.Inode().Links == 0 || e.Path == w.path {
+		return nil //nolint:nilerr // the commit finds out
+	}
+	return errs.Errorf(errs.Stale, "somebody else has written and renamed the file meanwhile, so this one was not stored")
 }
 
 // wasRemoved reports whether a commit by inode has found its file without a name.

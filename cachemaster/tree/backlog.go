@@ -156,7 +156,9 @@ func (c *change) noteChanged(n Inode, how closing) {
 // touchKey enters a change of a key, which has n now. The change counts from now on, unless it
 // says since when.
 func (c *change) touchKey(k *Key, n Inode, change *api.TreeBacklog) {
-	c.guardPointer(k, n)
+	if !n.GetProvisional() {
+		c.guardPointer(k, n)
+	}
 	if k.Last, k.ChangedNs, k.Evicted = c.nextNumber(), c.now, false; !k.IsPinned() {
 		k.Refusal = nil
 	}
@@ -200,6 +202,11 @@ func (c *change) review(k *Key, n Inode) {
 
 // settle saves a key whose present state the under-store has.
 func (c *change) settle(k *Key, n Inode) {
+	if n.GetProvisional() { // its upload is yet to come
+		k.Settled, k.SettledNs = c.nextNumber(), c.now
+		c.saveKey(k, n)
+		return
+	}
 	if k.Pending, k.Next, k.Refusal, k.Settled, k.SettledNs = nil, nil, nil, c.nextNumber(), c.now; !n.Exists() {
 		k.Stored = nil
 	}

@@ -29,6 +29,8 @@ func (c *change) commit(op *api.TreeCommit) (Inode, error) {
 			WithHint("check the file")
 	case op.GetConditional() && found != string(op.GetBaseTag()):
 		return n, errs.Errorf(errs.Stale, "somebody else has changed the file: its version is %q, not %q", found, op.GetBaseTag())
+	case n.GetProvisional() && !replacesAll(op):
+		return n, errProvisional
 	case c.isOrphanedAppend(n, op):
 		n.Size, n.Bytes, n.Since, op.Cut = 0, 0, c.nextNumber(), new(int64(0))
 		c.saveDropped(n)

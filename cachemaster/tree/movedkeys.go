@@ -98,6 +98,9 @@ func (t *Tx) CheckCarry(op *api.TreeOp, from, to string) error {
 	if fence := op.GetFence(); fence != 0 && t.Session(fence) == nil {
 		return errFenced
 	}
+	if t.At(op.GetVolume(), to).GetProvisional() { // which the under-store does not have
+		return errs.Errorf(errs.NotDir, "%s is a file", to)
+	}
 	dir, _ := ufs.Split(to)
 	if !t.At(op.GetVolume(), dir).IsDir() && !slices.ContainsFunc(op.GetBelow().GetNames(), func(a *api.TreeAdopt) bool { return string(a.GetObject().GetPath()) == dir }) {
 		return errs.Errorf(errs.NotFound, "there is no directory %s", dir)

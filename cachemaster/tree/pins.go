@@ -30,6 +30,9 @@ func (k *Key) targetOr(present Inode) Inode {
 	if k.IsPinned() {
 		return Inode{k.GetPinned().GetId(), k.GetPinned().GetInode()}
 	}
+	if present.GetProvisional() && (len(k.GetTag()) > 0 || k.GetAttempt() != 0) { // the object of an earlier file is deleted meanwhile
+		return Inode{}
+	}
 	return present
 }
 

@@ -4,10 +4,13 @@ import (
 	"iter"
 
 	"millrace/api"
+	"millrace/internal/errs"
 )
 
-// A provisional file has its name and attributes, and waits for its first commit. Its keys stay
-// open until then, so write-back never uploads it. The leader removes one that has lost its writer.
+// A provisional file has its name and attributes, and waits for its first commit. Write-back never
+// uploads it: its keys lose their objects, and then stay open. The leader removes one that has lost its writer.
+
+var errProvisional error = errs.Errorf(errs.Busy, "another writer is creating the file").WithHint("wait for its close")
 
 // Provisional yields the numbers of all provisional files.
 func (t *Tx) Provisional() iter.Seq[uint64] {

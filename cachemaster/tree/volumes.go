@@ -42,7 +42,7 @@ func (t *Tx) LayOver(id uint64, markers []string) {
 func (t *Tx) CheckUploaded(id uint64) error {
 	if v := t.Volume(id); v.GetPendingKeys() > 0 {
 		return errs.Errorf(errs.NotEmpty, "%d changes with %v are not uploaded yet", v.GetPendingKeys(), size.Bytes(v.GetPendingBytes())).
-			WithHint("stop the writers and run `millrace flush`; `millrace pending` lists the changes, and can discard them")
+			WithHint("stop the writers and run `millrace flush`; `millrace pending` lists the changes and the files that are still open, and can discard them")
 	}
 	return nil
 }

@@ -137,7 +137,7 @@ func (v *volume) deletesPass() *pass {
 			case k.GetLast() > b.urgent && !b.isQuiet(k):
 				deletes = true
 				return false
-			case b.InodeOf(k).Exists() && b.heldBy(k) == nil: // without rounds, markers are here too
+			case b.Target(k).Exists() && b.heldBy(k) == nil: // without rounds, markers are here too
 				if !deletes {
 					v.want(b, k)
 				}

@@ -36,6 +36,9 @@ func (m *mover) claim(ctx context.Context, dir *client.Entry, to string, exclusi
 		err = m.occupy(ctx, dir.Path, to)
 	}
 	if err == nil {
+		if err := m.narrow(ctx, dir, to); err != nil {
+			return err
+		}
 		return m.writeRecord(ctx, record, to, false)
 	}
 	refusals := []errs.Kind{errs.Exists, errs.NotFound, errs.NotDir, errs.ReadOnly, errs.Permission, errs.Invalid}
@@ -64,6 +67,19 @@ func (m *mover) occupy(ctx context.Context, from, to string) error {
 		}
 	}
 	return nil
+}
+
+// narrow closes a destination that is more open than its source, as when the loser of a race has made it.
+func (m *mover) narrow(ctx context.Context, dir *client.Entry, to string) error {
+	if dir.Attr == nil {
+		return nil
+	}
+	mode := dir.Attr.Mode | 0o700
+	made, err := m.client.Stat(ctx, to, client.StatOptions{})
+	if err == nil && made.Attr.IsKept() && made.Attr.Mode&0o777&^mode != 0 {
+		_, err = m.client.SetAttr(ctx, to, "", client.AttrChange{Mode: &mode})
+	}
+	return err
 }
 
 // readRecord returns the text of a record or a claim; "" if there is none.

@@ -84,11 +84,7 @@ func (w creator) replace(ctx context.Context, c *call, f *client.Writer) error {
 		_, err = w.client.Stat(ctx, path.Dir(c.path), client.StatOptions{})
 	case err != nil || !has(now, attr.UnsetMode) || now.IsLink():
 	case attrChanged(old, now):
-		keep := client.AttrChange{Mode: new(now.Attr.Permissions().StatMode() & 0o1777)}
-		if has(now, attr.UnsetUID|attr.UnsetGID) {
-			keep.UID, keep.GID = &now.Attr.UID, &now.Attr.GID
-		}
-		err = f.SetAttr(keep)
+		err = f.SetAttr(keptAttr(old, now, c.permission(fileMode)))
 	case now.WriteBack && c.permission(0) == fileMode: // which newAttr leaves out
 		err = f.SetAttr(client.AttrChange{Mode: new(uint32(fileMode))})
 	}
@@ -103,5 +99,15 @@ func attrChanged(old, now *client.Entry) bool {
 	if now.Inode() == nil {
 		return false
 	}
-	return old.Inode() == nil || !now.Attr.CTime.Equal(old.Attr.CTime) && !now.Attr.CTime.Equal(now.MTime)
+	return (old.Inode() == nil || !now.Attr.CTime.Equal(old.Attr.CTime)) && !now.Attr.CTime.Equal(now.MTime)
+}
+
+// keptAttr returns the mode and owner of a file for its overwrite. If the mode is still the old one, that may
+// or may not have been set again, so it grants no more than an unusual one that the CREATE has asked for.
+func keptAttr(old, now *client.Entry, asked uint32) client.AttrChange {
+	mode, known := now.Attr.Permissions().StatMode()&0o1777, now.Attr.Known()
+	if asked != fileMode && has(old, attr.UnsetMode) && old.Attr.Permissions() == now.Attr.Permissions() {
+		mode &= asked
+	}
+	return client.AttrChange{Mode: &mode, UID: known.UID, GID: known.GID}
 }

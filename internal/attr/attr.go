@@ -46,6 +46,9 @@ func (a *Attr) Has(which Unset) bool {
 	return a != nil && a.Unset&which == 0 && (a.Inode == nil || a.Inode.Unset&which == 0)
 }
 
+// IsProvisional returns Inode.Provisional; false for nil.
+func (a *Attr) IsProvisional() bool { return a != nil && a.Inode != nil && a.Inode.Provisional }
+
 // Known returns those of the three that it has, and its ACLs.
 func (a *Attr) Known() Change {
 	ifSet := func(which Unset, value uint32) *uint32 {

@@ -72,6 +72,13 @@ func TestFilesExistFromTheirCreate(t *testing.T) {
 			c.keepPermissions()
 		})
 	}
+	must.OK(t, os.MkdirAll(local+"/outside/sub", 0o700))
+	s.run(t, "sync", "/local")
+	inWay := s.begin(t, "/local/x", "", "x")
+	s.as(t, writerUID).play(t, "GET /local/x?op=OPEN")
+	s.play(t, "PUT /local/outside?op=RENAME&destination=/local/x => false\nGET /local/outside/sub?op=GETFILESTATUS => DIRECTORY")
+	inWay.end(t, "201")
+
 	open := s.begin(t, "/native/open/f", "", "late")
 	s.as(t, writerUID).play(t, "PUT /native/open/f?op=RENAME&destination=/through/f => still being written")
 	s.run(t, "clone", "/native/open", "/native/clone")
@@ -143,6 +150,16 @@ func (c creations) overwrite() {
 		GET @/f?op=GETFILESTATUS => "permission":"600"
 		PUT @/f?op=CREATE&overwrite=true&permission=644
 		GET @/f?op=GETFILESTATUS => "permission":"644"`)
+
+	private := c.begin("/f", "overwrite=true&permission=600", "secret")
+	c.play("PUT @/f?op=SETTIMES&accesstime=1")
+	private.end(c.t, "201")
+	c.play(`GET @/f?op=GETFILESTATUS => "permission":"600"`)
+
+	late := c.begin("/tmp", "overwrite=true", "late")
+	c.play("PUT @/tmp?op=CREATE&overwrite=true < result\nPUT @/tmp?op=RENAME&destination=@/final => true")
+	late.end(c.t, "was not stored")
+	c.play("GET @/final?op=OPEN => result")
 
 	failed, retried := c.begin("/g", "", "failed"), c.begin("/g", "overwrite=true", "retried")
 	c.play("GET @/g?op=OPEN")

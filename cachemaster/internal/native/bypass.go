@@ -55,6 +55,8 @@ func (s *Service) findToBypass(ctx context.Context, at namespace.Place) (namespa
 		err = errs.IsDir
 	case s.hasFileOnWay(at, h.Nearest, dir):
 		err = errs.NotDir
+	case h.Info.Attr.IsProvisional():
+		err = errs.Errorf(errs.Exists, "another writer is creating a file of this name")
 	case h.Pending || h.New:
 		err = errs.Errorf(errs.Unavailable, "it was changed meanwhile")
 	}

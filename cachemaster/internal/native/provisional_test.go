@@ -1,13 +1,16 @@
 package native
 
 import (
+	"errors"
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"millrace/api"
 	"millrace/cachemaster/edit"
 	"millrace/cachemaster/tree"
+	"millrace/internal/errs"
 	"millrace/internal/must"
 )
 
@@ -51,6 +54,42 @@ func TestProvisionalFileIsUploadedAfterItsCommit(t *testing.T) {
 		r.wantObjects("_SUCCESS=", "other=events")
 		r.wantProvisional()
 	})
+}
+
+// The old file is removed before, during or after its upload. The new one is committed or given up.
+func TestProvisionalFileHoldsBackNoDelete(t *testing.T) {
+	t.Parallel()
+	for seed := range uint64(12) {
+		synctest.Test(t, func(t *testing.T) {
+			r := newRig(t, seed, "s3://bucket", nil)
+			r.save("part", "old")
+			for seed%3 == 1 && r.attempts("part") == 0 {
+				r.sleep(time.Millisecond)
+			}
+			if seed%3 == 2 {
+				r.flush("", 0)
+				r.locked(func() { r.faults = faults{request: 0.3, raft: 0.1} })
+			}
+			must.OK(t, r.edit(edit.Request{Op: edit.Remove, Path: "/part"}))
+			commit, want := r.whole("new"), []string{"part=new"}
+			commit.Inode = r.create("part")
+			r.flush("", 0)
+			r.wantObjects()
+			r.locked(func() { r.faults = faults{} })
+			_, err := r.write("part", &api.TreeCommit{Inode: commit.GetInode(), AppendFrom: new(int64(0)), Size: 1, Extents: r.extents(0, "x")})
+			if !errors.Is(err, errs.Busy) {
+				t.Errorf("an append gives %v", err)
+			}
+			if seed%2 == 0 {
+				_, err = r.write("part", commit)
+			} else {
+				want, err = nil, r.edit(edit.Request{Op: edit.Remove, Path: "/part"})
+			}
+			must.OK(t, err)
+			r.flush("", 0)
+			r.wantObjects(want...)
+		})
+	}
 }
 
 func TestAbandonedFileIsRemoved(t *testing.T) {

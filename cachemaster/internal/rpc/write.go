@@ -179,10 +179,11 @@ func (s *writeService) reachOf(r *api.EditRequest, f *namespace.File, changed []
 	return nil, changed
 }
 
-// asMaker has a user of another host own a new directory. The worker there knows that user, who
-// could otherwise put no file into it.
+// asMaker has a user of another host own a new directory or file. The worker there knows that user, who
+// could otherwise put nothing into it.
 func asMaker(ctx context.Context, r *api.EditRequest) context.Context {
-	if c := authz.CallerOf(ctx); r.GetOp() == api.EditOp_EDIT_OP_MKDIR && wire.ToChange(r.GetAttr()).UID == nil {
+	makes := r.GetOp() == api.EditOp_EDIT_OP_MKDIR || r.GetOp() == api.EditOp_EDIT_OP_CREATE
+	if c := authz.CallerOf(ctx); makes && wire.ToChange(r.GetAttr()).UID == nil {
 		return access.WithAccount(ctx, cmp.Or(c.Rights.Account, c.Maker))
 	}
 	return ctx
