@@ -44,7 +44,7 @@ type WriteOptions struct {
 	// other under-stores it has no effect.
 	Through bool
 	// Provisional has a new file in an existing native or write-back directory appear at the open, empty. Others can then
-	// change its attributes, rename it or remove it, after which a commit is ErrNotFound. Before its first
+	// change its attributes, rename it or remove it; a commit after a removal is ErrNotFound. Before its first
 	// commit it is not uploaded, and it is removed if the writer ends or is gone for a minute. This has no effect
 	// together with Keep, IfVersion, Pieces or Through, or while the cluster has members of earlier releases.
 	Provisional bool
