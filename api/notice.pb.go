@@ -110,6 +110,7 @@ type FollowReply struct {
 	// log, and a writer waits for its confirmation. It has no index.
 	Direct          uint64 `protobuf:"varint,4,opt,name=direct,proto3" json:"direct,omitempty"`
 	LeaderElsewhere bool   `protobuf:"varint,5,opt,name=leader_elsewhere,json=leaderElsewhere,proto3" json:"leader_elsewhere,omitempty"` // another master leads, and only that one sends direct invalidations
+	Rebound         bool   `protobuf:"varint,6,opt,name=rebound,proto3" json:"rebound,omitempty"`                                        // of a direct invalidation: the mount table has changed at one of the trees
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -175,6 +176,13 @@ func (x *FollowReply) GetDirect() uint64 {
 func (x *FollowReply) GetLeaderElsewhere() bool {
 	if x != nil {
 		return x.LeaderElsewhere
+	}
+	return false
+}
+
+func (x *FollowReply) GetRebound() bool {
+	if x != nil {
+		return x.Rebound
 	}
 	return false
 }
@@ -752,13 +760,14 @@ const file_notice_proto_rawDesc = "" +
 	"\x02id\x18\x02 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x03 \x01(\tR\x04name\x12!\n" +
 	"\ftakes_direct\x18\x04 \x01(\bR\vtakesDirect\x12!\n" +
-	"\fheard_direct\x18\x05 \x01(\x04R\vheardDirect\"\x92\x01\n" +
+	"\fheard_direct\x18\x05 \x01(\x04R\vheardDirect\"\xac\x01\n" +
 	"\vFollowReply\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\x04R\x05index\x12\x14\n" +
 	"\x05paths\x18\x02 \x03(\fR\x05paths\x12\x14\n" +
 	"\x05trees\x18\x03 \x03(\fR\x05trees\x12\x16\n" +
 	"\x06direct\x18\x04 \x01(\x04R\x06direct\x12)\n" +
-	"\x10leader_elsewhere\x18\x05 \x01(\bR\x0fleaderElsewhere\"!\n" +
+	"\x10leader_elsewhere\x18\x05 \x01(\bR\x0fleaderElsewhere\x12\x18\n" +
+	"\arebound\x18\x06 \x01(\bR\arebound\"!\n" +
 	"\vSyncRequest\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\fR\x04path\"7\n" +
 	"\tSyncFiles\x12\x14\n" +

@@ -173,7 +173,7 @@ func (m *Master) wireServices() {
 		BlockSize: cfg.BlockSize, FreshnessTTL: cfg.FreshnessTTL.Std(), UFSTimeout: cfg.UFSTimeout.Std(), ProbeTimeout: cfg.ProbeTimeout,
 	}, mounts.Deps{
 		Raft: m.raft, Store: m.store, Features: m.features, FeatureOf: feature.OfOption, Stores: m.stores, Watch: m.watch,
-		Members: m.members, Workers: m.workers, Invalidate: m.invalidations.PostIfUsed, Flush: m.native.FlushAll,
+		Members: m.members, Workers: m.workers, Invalidate: m.invalidations.Rebound, Flush: m.native.FlushAll,
 		MountsChanged: m.mountsChanged, Clock: m.clock, Log: m.log,
 	})
 	m.rules = &rules.Service{

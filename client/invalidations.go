@@ -35,6 +35,8 @@ type Notice struct {
 	// Direct says that a change by another client waits for this invalidation. Others may also
 	// be about this client's own changes.
 	Direct bool
+	// Rebound says of a direct one that an under-store was bound, unbound or changed at one of the Trees.
+	Rebound bool
 }
 
 // OnNotice calls f with each invalidation, until stop is called. It is for programs that
@@ -133,7 +135,7 @@ func (v *invalidations) followAt(ctx context.Context, addr string, cc *grpc.Clie
 }
 
 func (v *invalidations) receive(r *api.FollowReply) {
-	n := Notice{Paths: pathTexts(r.GetPaths()), Trees: pathTexts(r.GetTrees()), Direct: r.GetDirect() > 0}
+	n := Notice{Paths: pathTexts(r.GetPaths()), Trees: pathTexts(r.GetTrees()), Direct: r.GetDirect() > 0, Rebound: r.GetRebound()}
 	v.apply(r.GetIndex(), n)
 	v.notifying.Lock()
 	defer v.notifying.Unlock()

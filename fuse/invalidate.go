@@ -31,8 +31,8 @@ var _ Noticer = sdk{}
 //
 // Most of an invalidated tree has not changed. The kernel loses only the attributes of its nodes,
 // asks for them at the next use, and keeps the pages of unchanged files. Names are dropped
-// sparingly, and never that of a directory: programs that work there would lose their path, and
-// mounts below it would be detached.
+// sparingly, and that of a directory only when a native under-store is bound over it: programs that
+// work there lose their path, and mounts below it are detached.
 //
 // To drop a name the kernel needs the lock of its directory. A change by this mount may hold that
 // lock while it waits for another mount, whose own change waits for this one. So during a change,
@@ -54,7 +54,7 @@ type invalidator struct {
 // maxDropping bounds the invalidations whose names are being dropped.
 const maxDropping = 256
 
-// suspect is a node of a file whose name the kernel may have to drop.
+// suspect is a node whose name the kernel may have to drop.
 type suspect struct {
 	node   *node
 	open   bool // it stays at its version, and keeps its name if that is the current one
@@ -98,6 +98,9 @@ func (v *invalidator) apply(ctx context.Context, notice client.Notice) {
 	if len(notice.Trees) > 0 {
 		suspects = v.recheckTrees(ctx, suspects, notice.Trees)
 	}
+	if notice.Rebound && v.recheckFiles != nil {
+		suspects = append(suspects, v.covered(ctx, notice.Trees)...)
+	}
 	if len(suspects) == 0 {
 		return
 	}
@@ -115,6 +118,20 @@ func (v *invalidator) apply(ctx context.Context, notice client.Notice) {
 	case <-dropped:
 	case <-changing:
 	}
+}
+
+// covered returns the path nodes of the directories that are native now, and so need tree nodes.
+func (v *invalidator) covered(ctx context.Context, roots []string) (suspects []suspect) {
+	for _, p := range roots {
+		if !v.table.hasDir(p) {
+			continue
+		}
+		// After a failure it is served by path until its name expires.
+		if e, _, _ := v.entries.Resolve(ctx, p); e != nil && e.Inode() != nil && !e.WriteBack {
+			suspects = append(suspects, suspect{node: &node{firstPath: p}})
+		}
+	}
+	return suspects
 }
 
 // recheckTrees is recheck for all nodes at or below the roots. It drops the missing names there.

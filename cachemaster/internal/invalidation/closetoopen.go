@@ -13,6 +13,7 @@ import (
 	"millrace/cachemaster/fsm"
 	"millrace/cachemaster/internal/await"
 	"millrace/cachemaster/namespace"
+	"millrace/internal/changes"
 	"millrace/internal/nspath"
 	"millrace/ufs"
 )
@@ -112,7 +113,7 @@ func (s *Service) AwaitHolders(ctx context.Context, writer string, paths, trees 
 	for _, p := range slices.Concat(paths, trees) {
 		paths = append(paths, path.Dir(p)) // for its time
 	}
-	if !s.tell(ctx, s.connected(a, writer), paths, trees) || !certain {
+	if !s.tell(ctx, s.connected(a, writer), paths, trees, false) || !certain {
 		if err := cmp.Or(ctx.Err(), s.Raft.Confirm(ctx)); err != nil {
 			return err
 		}
@@ -121,11 +122,18 @@ func (s *Service) AwaitHolders(ctx context.Context, writer string, paths, trees 
 	return nil
 }
 
+// Rebound follows a change of the mount table at p. It waits for all connected subscribers, since
+// holders are known only in writable under-stores. The directories above p may come or go with it.
+func (s *Service) Rebound(ctx context.Context, p string) {
+	s.PostIfUsed(ctx, p)
+	s.tell(ctx, s.subscribers.matching(func(*subscriber) bool { return true }), slices.Collect(changes.Upward(p)), []string{p}, true)
+}
+
 // tell sends a direct invalidation, and reports whether all subscribers have confirmed it in time.
-func (s *Service) tell(ctx context.Context, subscribers []*subscriber, paths, trees []string) (confirmed bool) {
+func (s *Service) tell(ctx context.Context, subscribers []*subscriber, paths, trees []string, rebound bool) (confirmed bool) {
 	numbers := make([]uint64, len(subscribers))
 	for i, f := range subscribers {
-		numbers[i] = f.direct.add(paths, trees)
+		numbers[i] = f.direct.add(paths, trees, rebound)
 	}
 	confirmed, deadline := true, s.Clock.Now().Add(holderTimeout)
 	for i, f := range subscribers {

@@ -24,6 +24,7 @@ type directQueue struct {
 	queued, heard uint64
 	silentSince   time.Time // while heard is behind queued
 	reported      bool      // this silence
+	rebound       bool      // as in api.FollowReply, of what is not sent yet
 	ended         bool
 }
 
@@ -32,13 +33,14 @@ func newDirectQueue(clock await.Clock) *directQueue {
 }
 
 // add queues an invalidation, and returns its number.
-func (q *directQueue) add(paths, trees []string) uint64 {
+func (q *directQueue) add(paths, trees []string, rebound bool) uint64 {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if q.heard == q.queued {
 		q.silentSince = q.clock.Now()
 	}
 	q.names.add(paths, trees)
+	q.rebound = q.rebound || rebound
 	q.queued++
 	return q.queued
 }
@@ -48,7 +50,9 @@ func (q *directQueue) take() *api.FollowReply {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	paths, trees := q.names.take()
-	return &api.FollowReply{Direct: q.queued, Paths: convert.Paths[[]byte](paths), Trees: convert.Paths[[]byte](trees)}
+	reply := &api.FollowReply{Direct: q.queued, Paths: convert.Paths[[]byte](paths), Trees: convert.Paths[[]byte](trees), Rebound: q.rebound}
+	q.rebound = false
+	return reply
 }
 
 // confirm records that the invalidations up to a number have taken effect.

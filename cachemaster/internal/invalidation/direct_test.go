@@ -15,7 +15,7 @@ func TestSilentSubscriberDelaysOnce(t *testing.T) {
 		change := func(p string, confirmed bool, took time.Duration, overdue bool) {
 			t.Helper()
 			began := time.Now()
-			got := q.await(t.Context(), q.add([]string{p}, nil), began.Add(holderTimeout))
+			got := q.await(t.Context(), q.add([]string{p}, nil, false), began.Add(holderTimeout))
 			if reported := q.newlyOverdue(); got != confirmed || time.Since(began) != took || reported != overdue {
 				t.Errorf("%s: confirmed %v after %v, overdue %v", p, got, time.Since(began), reported)
 			}

@@ -55,7 +55,7 @@ type Deps struct {
 	Watch     *ufs.Watch
 	Members   *members.Table
 	Workers   *members.Pool
-	// Invalidate tells clients to drop what they know of a tree.
+	// Invalidate returns when mounts and gateways have dropped what they know of a tree.
 	Invalidate func(ctx context.Context, tree string)
 	// Flush returns when an under-store with write-back has all that was committed, or says why not.
 	Flush func(context.Context, fsm.Mount) error
@@ -132,6 +132,7 @@ func (s *Service) AddUFS(ctx context.Context, r *api.AddUFSRequest) (*api.AddUFS
 		return nil, errors.Join(err, store.Close())
 	}
 	s.Stores.Adopt(s.Raft.State, *result.Mount, store)
+	s.Invalidate(ctx, p)
 	return &api.AddUFSReply{Mount: convert.Mount(result.Mount), Warnings: append(warnings, ofCopies...)}, nil
 }
 
@@ -205,6 +206,7 @@ func (s *Service) RemoveUFS(ctx context.Context, r *api.RemoveUFSRequest) (*api.
 	if _, err := s.Raft.Apply(ctx, c); err != nil {
 		return nil, err
 	}
+	s.Invalidate(ctx, p)
 	reply := &api.RemoveUFSReply{}
 	if !r.GetFree() || i < 0 {
 		return reply, nil
