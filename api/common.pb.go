@@ -1379,6 +1379,7 @@ type Inode struct {
 	ObjectTag     []byte                 `protobuf:"bytes,15,opt,name=object_tag,json=objectTag,proto3" json:"object_tag,omitempty"`
 	HasXattrs     bool                   `protobuf:"varint,16,opt,name=has_xattrs,json=hasXattrs,proto3" json:"has_xattrs,omitempty"`
 	Provisional   bool                   `protobuf:"varint,17,opt,name=provisional,proto3" json:"provisional,omitempty"`
+	Etag          string                 `protobuf:"bytes,18,opt,name=etag,proto3" json:"etag,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1532,6 +1533,127 @@ func (x *Inode) GetProvisional() bool {
 	return false
 }
 
+func (x *Inode) GetEtag() string {
+	if x != nil {
+		return x.Etag
+	}
+	return ""
+}
+
+// ClientUpload is what a native file keeps of its upload by an S3 client, until its bytes change.
+type ClientUpload struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Etag          string                 `protobuf:"bytes,1,opt,name=etag,proto3" json:"etag,omitempty"`   // without quotes
+	Parts         *ClientParts           `protobuf:"bytes,2,opt,name=parts,proto3" json:"parts,omitempty"` // none for a single PUT
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ClientUpload) Reset() {
+	*x = ClientUpload{}
+	mi := &file_common_proto_msgTypes[14]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ClientUpload) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ClientUpload) ProtoMessage() {}
+
+func (x *ClientUpload) ProtoReflect() protoreflect.Message {
+	mi := &file_common_proto_msgTypes[14]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ClientUpload.ProtoReflect.Descriptor instead.
+func (*ClientUpload) Descriptor() ([]byte, []int) {
+	return file_common_proto_rawDescGZIP(), []int{14}
+}
+
+func (x *ClientUpload) GetEtag() string {
+	if x != nil {
+		return x.Etag
+	}
+	return ""
+}
+
+func (x *ClientUpload) GetParts() *ClientParts {
+	if x != nil {
+		return x.Parts
+	}
+	return nil
+}
+
+// ClientParts are the parts of a multipart upload, in order.
+type ClientParts struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Sizes         []int64                `protobuf:"varint,1,rep,packed,name=sizes,proto3" json:"sizes,omitempty"`
+	Algorithm     string                 `protobuf:"bytes,2,opt,name=algorithm,proto3" json:"algorithm,omitempty"` // of checksums, as S3 names it
+	Checksums     []byte                 `protobuf:"bytes,3,opt,name=checksums,proto3" json:"checksums,omitempty"` // of all parts, one after the other; may be empty
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ClientParts) Reset() {
+	*x = ClientParts{}
+	mi := &file_common_proto_msgTypes[15]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ClientParts) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ClientParts) ProtoMessage() {}
+
+func (x *ClientParts) ProtoReflect() protoreflect.Message {
+	mi := &file_common_proto_msgTypes[15]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ClientParts.ProtoReflect.Descriptor instead.
+func (*ClientParts) Descriptor() ([]byte, []int) {
+	return file_common_proto_rawDescGZIP(), []int{15}
+}
+
+func (x *ClientParts) GetSizes() []int64 {
+	if x != nil {
+		return x.Sizes
+	}
+	return nil
+}
+
+func (x *ClientParts) GetAlgorithm() string {
+	if x != nil {
+		return x.Algorithm
+	}
+	return ""
+}
+
+func (x *ClientParts) GetChecksums() []byte {
+	if x != nil {
+		return x.Checksums
+	}
+	return nil
+}
+
 // AttrChange says which attributes are to be set.
 type AttrChange struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1550,7 +1672,7 @@ type AttrChange struct {
 
 func (x *AttrChange) Reset() {
 	*x = AttrChange{}
-	mi := &file_common_proto_msgTypes[14]
+	mi := &file_common_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1562,7 +1684,7 @@ func (x *AttrChange) String() string {
 func (*AttrChange) ProtoMessage() {}
 
 func (x *AttrChange) ProtoReflect() protoreflect.Message {
-	mi := &file_common_proto_msgTypes[14]
+	mi := &file_common_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1575,7 +1697,7 @@ func (x *AttrChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttrChange.ProtoReflect.Descriptor instead.
 func (*AttrChange) Descriptor() ([]byte, []int) {
-	return file_common_proto_rawDescGZIP(), []int{14}
+	return file_common_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *AttrChange) GetMode() uint32 {
@@ -1652,7 +1774,7 @@ type Xattr struct {
 
 func (x *Xattr) Reset() {
 	*x = Xattr{}
-	mi := &file_common_proto_msgTypes[15]
+	mi := &file_common_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1664,7 +1786,7 @@ func (x *Xattr) String() string {
 func (*Xattr) ProtoMessage() {}
 
 func (x *Xattr) ProtoReflect() protoreflect.Message {
-	mi := &file_common_proto_msgTypes[15]
+	mi := &file_common_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1677,7 +1799,7 @@ func (x *Xattr) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Xattr.ProtoReflect.Descriptor instead.
 func (*Xattr) Descriptor() ([]byte, []int) {
-	return file_common_proto_rawDescGZIP(), []int{15}
+	return file_common_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *Xattr) GetName() []byte {
@@ -1710,7 +1832,7 @@ type S3Request struct {
 
 func (x *S3Request) Reset() {
 	*x = S3Request{}
-	mi := &file_common_proto_msgTypes[16]
+	mi := &file_common_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1722,7 +1844,7 @@ func (x *S3Request) String() string {
 func (*S3Request) ProtoMessage() {}
 
 func (x *S3Request) ProtoReflect() protoreflect.Message {
-	mi := &file_common_proto_msgTypes[16]
+	mi := &file_common_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1735,7 +1857,7 @@ func (x *S3Request) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use S3Request.ProtoReflect.Descriptor instead.
 func (*S3Request) Descriptor() ([]byte, []int) {
-	return file_common_proto_rawDescGZIP(), []int{16}
+	return file_common_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *S3Request) GetOp() string {
@@ -1801,7 +1923,7 @@ type S3Reply struct {
 
 func (x *S3Reply) Reset() {
 	*x = S3Reply{}
-	mi := &file_common_proto_msgTypes[17]
+	mi := &file_common_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1813,7 +1935,7 @@ func (x *S3Reply) String() string {
 func (*S3Reply) ProtoMessage() {}
 
 func (x *S3Reply) ProtoReflect() protoreflect.Message {
-	mi := &file_common_proto_msgTypes[17]
+	mi := &file_common_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1826,7 +1948,7 @@ func (x *S3Reply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use S3Reply.ProtoReflect.Descriptor instead.
 func (*S3Reply) Descriptor() ([]byte, []int) {
-	return file_common_proto_rawDescGZIP(), []int{17}
+	return file_common_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *S3Reply) GetStatus() uint32 {
@@ -2011,7 +2133,7 @@ const file_common_proto_rawDesc = "" +
 	"\vdefault_acl\x18\f \x01(\fR\n" +
 	"defaultAcl\x12\x1d\n" +
 	"\n" +
-	"keeps_acls\x18\r \x01(\bR\tkeepsAcls\"\xc1\x03\n" +
+	"keeps_acls\x18\r \x01(\bR\tkeepsAcls\"\xd5\x03\n" +
 	"\x05Inode\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12\x12\n" +
 	"\x04type\x18\x02 \x01(\rR\x04type\x12\x14\n" +
@@ -2032,7 +2154,15 @@ const file_common_proto_rawDesc = "" +
 	"object_tag\x18\x0f \x01(\fR\tobjectTag\x12\x1d\n" +
 	"\n" +
 	"has_xattrs\x18\x10 \x01(\bR\thasXattrs\x12 \n" +
-	"\vprovisional\x18\x11 \x01(\bR\vprovisional\"\xe1\x02\n" +
+	"\vprovisional\x18\x11 \x01(\bR\vprovisional\x12\x12\n" +
+	"\x04etag\x18\x12 \x01(\tR\x04etag\"R\n" +
+	"\fClientUpload\x12\x12\n" +
+	"\x04etag\x18\x01 \x01(\tR\x04etag\x12.\n" +
+	"\x05parts\x18\x02 \x01(\v2\x18.millrace.v1.ClientPartsR\x05parts\"_\n" +
+	"\vClientParts\x12\x14\n" +
+	"\x05sizes\x18\x01 \x03(\x03R\x05sizes\x12\x1c\n" +
+	"\talgorithm\x18\x02 \x01(\tR\talgorithm\x12\x1c\n" +
+	"\tchecksums\x18\x03 \x01(\fR\tchecksums\"\xe1\x02\n" +
 	"\n" +
 	"AttrChange\x12\x17\n" +
 	"\x04mode\x18\x01 \x01(\rH\x00R\x04mode\x88\x01\x01\x12\x15\n" +
@@ -2100,7 +2230,7 @@ func file_common_proto_rawDescGZIP() []byte {
 }
 
 var file_common_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_common_proto_msgTypes = make([]protoimpl.MessageInfo, 23)
+var file_common_proto_msgTypes = make([]protoimpl.MessageInfo, 25)
 var file_common_proto_goTypes = []any{
 	(FileType)(0),           // 0: millrace.v1.FileType
 	(*Entry)(nil),           // 1: millrace.v1.Entry
@@ -2117,35 +2247,38 @@ var file_common_proto_goTypes = []any{
 	(*ErrorDetail)(nil),     // 12: millrace.v1.ErrorDetail
 	(*Attr)(nil),            // 13: millrace.v1.Attr
 	(*Inode)(nil),           // 14: millrace.v1.Inode
-	(*AttrChange)(nil),      // 15: millrace.v1.AttrChange
-	(*Xattr)(nil),           // 16: millrace.v1.Xattr
-	(*S3Request)(nil),       // 17: millrace.v1.S3Request
-	(*S3Reply)(nil),         // 18: millrace.v1.S3Reply
-	nil,                     // 19: millrace.v1.UFSMount.OptionsEntry
-	nil,                     // 20: millrace.v1.Counters.UfsRequestsEntry
-	nil,                     // 21: millrace.v1.S3Request.QueryEntry
-	nil,                     // 22: millrace.v1.S3Request.HeaderEntry
-	nil,                     // 23: millrace.v1.S3Reply.HeaderEntry
+	(*ClientUpload)(nil),    // 15: millrace.v1.ClientUpload
+	(*ClientParts)(nil),     // 16: millrace.v1.ClientParts
+	(*AttrChange)(nil),      // 17: millrace.v1.AttrChange
+	(*Xattr)(nil),           // 18: millrace.v1.Xattr
+	(*S3Request)(nil),       // 19: millrace.v1.S3Request
+	(*S3Reply)(nil),         // 20: millrace.v1.S3Reply
+	nil,                     // 21: millrace.v1.UFSMount.OptionsEntry
+	nil,                     // 22: millrace.v1.Counters.UfsRequestsEntry
+	nil,                     // 23: millrace.v1.S3Request.QueryEntry
+	nil,                     // 24: millrace.v1.S3Request.HeaderEntry
+	nil,                     // 25: millrace.v1.S3Reply.HeaderEntry
 }
 var file_common_proto_depIdxs = []int32{
 	0,  // 0: millrace.v1.Entry.type:type_name -> millrace.v1.FileType
 	13, // 1: millrace.v1.Entry.attr:type_name -> millrace.v1.Attr
-	19, // 2: millrace.v1.UFSMount.options:type_name -> millrace.v1.UFSMount.OptionsEntry
+	21, // 2: millrace.v1.UFSMount.options:type_name -> millrace.v1.UFSMount.OptionsEntry
 	2,  // 3: millrace.v1.Mounts.mounts:type_name -> millrace.v1.UFSMount
 	4,  // 4: millrace.v1.Placement.workers:type_name -> millrace.v1.PlacedWorker
 	8,  // 5: millrace.v1.WorkerInfo.addresses:type_name -> millrace.v1.WorkerAddresses
 	6,  // 6: millrace.v1.WorkerInfo.tiers:type_name -> millrace.v1.Tier
-	20, // 7: millrace.v1.Counters.ufs_requests:type_name -> millrace.v1.Counters.UfsRequestsEntry
+	22, // 7: millrace.v1.Counters.ufs_requests:type_name -> millrace.v1.Counters.UfsRequestsEntry
 	14, // 8: millrace.v1.Attr.inode:type_name -> millrace.v1.Inode
-	16, // 9: millrace.v1.AttrChange.xattrs:type_name -> millrace.v1.Xattr
-	21, // 10: millrace.v1.S3Request.query:type_name -> millrace.v1.S3Request.QueryEntry
-	22, // 11: millrace.v1.S3Request.header:type_name -> millrace.v1.S3Request.HeaderEntry
-	23, // 12: millrace.v1.S3Reply.header:type_name -> millrace.v1.S3Reply.HeaderEntry
-	13, // [13:13] is the sub-list for method output_type
-	13, // [13:13] is the sub-list for method input_type
-	13, // [13:13] is the sub-list for extension type_name
-	13, // [13:13] is the sub-list for extension extendee
-	0,  // [0:13] is the sub-list for field type_name
+	16, // 9: millrace.v1.ClientUpload.parts:type_name -> millrace.v1.ClientParts
+	18, // 10: millrace.v1.AttrChange.xattrs:type_name -> millrace.v1.Xattr
+	23, // 11: millrace.v1.S3Request.query:type_name -> millrace.v1.S3Request.QueryEntry
+	24, // 12: millrace.v1.S3Request.header:type_name -> millrace.v1.S3Request.HeaderEntry
+	25, // 13: millrace.v1.S3Reply.header:type_name -> millrace.v1.S3Reply.HeaderEntry
+	14, // [14:14] is the sub-list for method output_type
+	14, // [14:14] is the sub-list for method input_type
+	14, // [14:14] is the sub-list for extension type_name
+	14, // [14:14] is the sub-list for extension extendee
+	0,  // [0:14] is the sub-list for field type_name
 }
 
 func init() { file_common_proto_init() }
@@ -2154,15 +2287,15 @@ func file_common_proto_init() {
 		return
 	}
 	file_common_proto_msgTypes[10].OneofWrappers = []any{}
-	file_common_proto_msgTypes[14].OneofWrappers = []any{}
-	file_common_proto_msgTypes[15].OneofWrappers = []any{}
+	file_common_proto_msgTypes[16].OneofWrappers = []any{}
+	file_common_proto_msgTypes[17].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_common_proto_rawDesc), len(file_common_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   23,
+			NumMessages:   25,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -317,16 +317,17 @@ type DraftCommit struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Unix time by the worker's clock after which the commit is given up, unless it was
 	// repeated with a later one. So none is begun that its writer takes for failed.
-	UntilMs       int64       `protobuf:"varint,1,opt,name=until_ms,json=untilMs,proto3" json:"until_ms,omitempty"`
-	Strict        bool        `protobuf:"varint,2,opt,name=strict,proto3" json:"strict,omitempty"` // only the version of tag may be replaced
-	Attr          *AttrChange `protobuf:"bytes,3,opt,name=attr,proto3" json:"attr,omitempty"`
-	Pieces        []int64     `protobuf:"varint,4,rep,packed,name=pieces,proto3" json:"pieces,omitempty"` // offset and length of each; none: the draft as it is
-	Repeated      bool        `protobuf:"varint,5,opt,name=repeated,proto3" json:"repeated,omitempty"`    // an earlier request may have arrived
-	Part          *S3Request  `protobuf:"bytes,6,opt,name=part,proto3" json:"part,omitempty"`             // of DRAFT_OP_COMMIT_PART; its path is not used
-	Fence         uint64      `protobuf:"varint,7,opt,name=fence,proto3" json:"fence,omitempty"`          // as in TreeOp
-	Subscriber    string      `protobuf:"bytes,8,opt,name=subscriber,proto3" json:"subscriber,omitempty"` // as in StatRequest
-	Open          bool        `protobuf:"varint,9,opt,name=open,proto3" json:"open,omitempty"`            // as in TreeCommit
-	Exclusive     bool        `protobuf:"varint,10,opt,name=exclusive,proto3" json:"exclusive,omitempty"` // strict also holds for a commit by inode, which is otherwise merged
+	UntilMs       int64         `protobuf:"varint,1,opt,name=until_ms,json=untilMs,proto3" json:"until_ms,omitempty"`
+	Strict        bool          `protobuf:"varint,2,opt,name=strict,proto3" json:"strict,omitempty"` // only the version of tag may be replaced
+	Attr          *AttrChange   `protobuf:"bytes,3,opt,name=attr,proto3" json:"attr,omitempty"`
+	Pieces        []int64       `protobuf:"varint,4,rep,packed,name=pieces,proto3" json:"pieces,omitempty"` // offset and length of each; none: the draft as it is
+	Repeated      bool          `protobuf:"varint,5,opt,name=repeated,proto3" json:"repeated,omitempty"`    // an earlier request may have arrived
+	Part          *S3Request    `protobuf:"bytes,6,opt,name=part,proto3" json:"part,omitempty"`             // of DRAFT_OP_COMMIT_PART; its path is not used
+	Fence         uint64        `protobuf:"varint,7,opt,name=fence,proto3" json:"fence,omitempty"`          // as in TreeOp
+	Subscriber    string        `protobuf:"bytes,8,opt,name=subscriber,proto3" json:"subscriber,omitempty"` // as in StatRequest
+	Open          bool          `protobuf:"varint,9,opt,name=open,proto3" json:"open,omitempty"`            // as in TreeCommit
+	Exclusive     bool          `protobuf:"varint,10,opt,name=exclusive,proto3" json:"exclusive,omitempty"` // strict also holds for a commit by inode, which is otherwise merged
+	Upload        *ClientUpload `protobuf:"bytes,11,opt,name=upload,proto3" json:"upload,omitempty"`        // as in TreeCommit
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -429,6 +430,13 @@ func (x *DraftCommit) GetExclusive() bool {
 		return x.Exclusive
 	}
 	return false
+}
+
+func (x *DraftCommit) GetUpload() *ClientUpload {
+	if x != nil {
+		return x.Upload
+	}
+	return nil
 }
 
 // DraftReply answers a DraftRequest.
@@ -675,7 +683,7 @@ const file_draft_proto_rawDesc = "" +
 	"\x04user\x18\x16 \x01(\tR\x04user\x1a:\n" +
 	"\fHeadersEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01\"\xb5\x02\n" +
+	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01\"\xe8\x02\n" +
 	"\vDraftCommit\x12\x19\n" +
 	"\buntil_ms\x18\x01 \x01(\x03R\auntilMs\x12\x16\n" +
 	"\x06strict\x18\x02 \x01(\bR\x06strict\x12+\n" +
@@ -689,7 +697,8 @@ const file_draft_proto_rawDesc = "" +
 	"subscriber\x12\x12\n" +
 	"\x04open\x18\t \x01(\bR\x04open\x12\x1c\n" +
 	"\texclusive\x18\n" +
-	" \x01(\bR\texclusive\"\xa6\x02\n" +
+	" \x01(\bR\texclusive\x121\n" +
+	"\x06upload\x18\v \x01(\v2\x19.millrace.v1.ClientUploadR\x06upload\"\xa6\x02\n" +
 	"\n" +
 	"DraftReply\x12\x15\n" +
 	"\x06now_ms\x18\x01 \x01(\x03R\x05nowMs\x12\x18\n" +
@@ -744,24 +753,26 @@ var file_draft_proto_goTypes = []any{
 	nil,                  // 5: millrace.v1.DraftRequest.HeadersEntry
 	(*AttrChange)(nil),   // 6: millrace.v1.AttrChange
 	(*S3Request)(nil),    // 7: millrace.v1.S3Request
-	(*Entry)(nil),        // 8: millrace.v1.Entry
-	(*S3Reply)(nil),      // 9: millrace.v1.S3Reply
+	(*ClientUpload)(nil), // 8: millrace.v1.ClientUpload
+	(*Entry)(nil),        // 9: millrace.v1.Entry
+	(*S3Reply)(nil),      // 10: millrace.v1.S3Reply
 }
 var file_draft_proto_depIdxs = []int32{
-	0, // 0: millrace.v1.DraftRequest.op:type_name -> millrace.v1.DraftOp
-	5, // 1: millrace.v1.DraftRequest.headers:type_name -> millrace.v1.DraftRequest.HeadersEntry
-	2, // 2: millrace.v1.DraftRequest.commit:type_name -> millrace.v1.DraftCommit
-	6, // 3: millrace.v1.DraftRequest.attr:type_name -> millrace.v1.AttrChange
-	6, // 4: millrace.v1.DraftCommit.attr:type_name -> millrace.v1.AttrChange
-	7, // 5: millrace.v1.DraftCommit.part:type_name -> millrace.v1.S3Request
-	8, // 6: millrace.v1.DraftReply.entry:type_name -> millrace.v1.Entry
-	4, // 7: millrace.v1.DraftReply.recovery:type_name -> millrace.v1.RecoveryFile
-	9, // 8: millrace.v1.DraftReply.part:type_name -> millrace.v1.S3Reply
-	9, // [9:9] is the sub-list for method output_type
-	9, // [9:9] is the sub-list for method input_type
-	9, // [9:9] is the sub-list for extension type_name
-	9, // [9:9] is the sub-list for extension extendee
-	0, // [0:9] is the sub-list for field type_name
+	0,  // 0: millrace.v1.DraftRequest.op:type_name -> millrace.v1.DraftOp
+	5,  // 1: millrace.v1.DraftRequest.headers:type_name -> millrace.v1.DraftRequest.HeadersEntry
+	2,  // 2: millrace.v1.DraftRequest.commit:type_name -> millrace.v1.DraftCommit
+	6,  // 3: millrace.v1.DraftRequest.attr:type_name -> millrace.v1.AttrChange
+	6,  // 4: millrace.v1.DraftCommit.attr:type_name -> millrace.v1.AttrChange
+	7,  // 5: millrace.v1.DraftCommit.part:type_name -> millrace.v1.S3Request
+	8,  // 6: millrace.v1.DraftCommit.upload:type_name -> millrace.v1.ClientUpload
+	9,  // 7: millrace.v1.DraftReply.entry:type_name -> millrace.v1.Entry
+	4,  // 8: millrace.v1.DraftReply.recovery:type_name -> millrace.v1.RecoveryFile
+	10, // 9: millrace.v1.DraftReply.part:type_name -> millrace.v1.S3Reply
+	10, // [10:10] is the sub-list for method output_type
+	10, // [10:10] is the sub-list for method input_type
+	10, // [10:10] is the sub-list for extension type_name
+	10, // [10:10] is the sub-list for extension extendee
+	0,  // [0:10] is the sub-list for field type_name
 }
 
 func init() { file_draft_proto_init() }

@@ -217,6 +217,7 @@ type StatRequest struct {
 	// confirm_missing asks the under-store if only a cached listing says that nothing is there.
 	ConfirmMissing bool   `protobuf:"varint,6,opt,name=confirm_missing,json=confirmMissing,proto3" json:"confirm_missing,omitempty"`
 	Subscriber     string `protobuf:"bytes,7,opt,name=subscriber,proto3" json:"subscriber,omitempty"` // FollowRequest.id of a caller that takes direct invalidations
+	WithParts      bool   `protobuf:"varint,8,opt,name=with_parts,json=withParts,proto3" json:"with_parts,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -300,11 +301,19 @@ func (x *StatRequest) GetSubscriber() string {
 	return ""
 }
 
+func (x *StatRequest) GetWithParts() bool {
+	if x != nil {
+		return x.WithParts
+	}
+	return false
+}
+
 type StatReply struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Entry         *Entry                 `protobuf:"bytes,1,opt,name=entry,proto3" json:"entry,omitempty"`                     // absent: nothing is there, as the under-store said
 	ValidMs       int64                  `protobuf:"varint,2,opt,name=valid_ms,json=validMs,proto3" json:"valid_ms,omitempty"` // how long the answer may be used without asking again
 	AppliedIndex  uint64                 `protobuf:"varint,3,opt,name=applied_index,json=appliedIndex,proto3" json:"applied_index,omitempty"`
+	Parts         *ClientParts           `protobuf:"bytes,4,opt,name=parts,proto3" json:"parts,omitempty"` // if they were asked for, and the entry has an etag
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -358,6 +367,13 @@ func (x *StatReply) GetAppliedIndex() uint64 {
 		return x.AppliedIndex
 	}
 	return 0
+}
+
+func (x *StatReply) GetParts() *ClientParts {
+	if x != nil {
+		return x.Parts
+	}
+	return nil
 }
 
 type ListRequest struct {
@@ -3284,7 +3300,7 @@ const file_master_proto_rawDesc = "" +
 	"\rExpireRequest\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\fR\x04path\x12\x1c\n" +
 	"\trecursive\x18\x02 \x01(\bR\trecursive\"\r\n" +
-	"\vExpireReply\"\xdf\x01\n" +
+	"\vExpireReply\"\xfe\x01\n" +
 	"\vStatRequest\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\fR\x04path\x12\x1f\n" +
 	"\vwith_ticket\x18\x02 \x01(\bR\n" +
@@ -3297,11 +3313,14 @@ const file_master_proto_rawDesc = "" +
 	"\x0fconfirm_missing\x18\x06 \x01(\bR\x0econfirmMissing\x12\x1e\n" +
 	"\n" +
 	"subscriber\x18\a \x01(\tR\n" +
-	"subscriber\"u\n" +
+	"subscriber\x12\x1d\n" +
+	"\n" +
+	"with_parts\x18\b \x01(\bR\twithParts\"\xa5\x01\n" +
 	"\tStatReply\x12(\n" +
 	"\x05entry\x18\x01 \x01(\v2\x12.millrace.v1.EntryR\x05entry\x12\x19\n" +
 	"\bvalid_ms\x18\x02 \x01(\x03R\avalidMs\x12#\n" +
-	"\rapplied_index\x18\x03 \x01(\x04R\fappliedIndex\"\x84\x03\n" +
+	"\rapplied_index\x18\x03 \x01(\x04R\fappliedIndex\x12.\n" +
+	"\x05parts\x18\x04 \x01(\v2\x18.millrace.v1.ClientPartsR\x05parts\"\x84\x03\n" +
 	"\vListRequest\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\fR\x04path\x12\x1c\n" +
 	"\trecursive\x18\x02 \x01(\bR\trecursive\x12\x1f\n" +
@@ -3644,113 +3663,115 @@ var file_master_proto_goTypes = []any{
 	nil,                            // 49: millrace.v1.SetUFSRequest.OptionsEntry
 	nil,                            // 50: millrace.v1.StatusReply.WorkerCountersEntry
 	(*Entry)(nil),                  // 51: millrace.v1.Entry
-	(*UFSMount)(nil),               // 52: millrace.v1.UFSMount
-	(*Mounts)(nil),                 // 53: millrace.v1.Mounts
-	(*UFSTrouble)(nil),             // 54: millrace.v1.UFSTrouble
-	(*WorkerInfo)(nil),             // 55: millrace.v1.WorkerInfo
-	(*Counters)(nil),               // 56: millrace.v1.Counters
-	(*RuleStatus)(nil),             // 57: millrace.v1.RuleStatus
-	(*MemberSecurity)(nil),         // 58: millrace.v1.MemberSecurity
-	(*NativeHealth)(nil),           // 59: millrace.v1.NativeHealth
-	(*Placement)(nil),              // 60: millrace.v1.Placement
-	(*Build)(nil),                  // 61: millrace.v1.Build
-	(*WorkerAddresses)(nil),        // 62: millrace.v1.WorkerAddresses
-	(*Rules)(nil),                  // 63: millrace.v1.Rules
-	(*Tier)(nil),                   // 64: millrace.v1.Tier
+	(*ClientParts)(nil),            // 52: millrace.v1.ClientParts
+	(*UFSMount)(nil),               // 53: millrace.v1.UFSMount
+	(*Mounts)(nil),                 // 54: millrace.v1.Mounts
+	(*UFSTrouble)(nil),             // 55: millrace.v1.UFSTrouble
+	(*WorkerInfo)(nil),             // 56: millrace.v1.WorkerInfo
+	(*Counters)(nil),               // 57: millrace.v1.Counters
+	(*RuleStatus)(nil),             // 58: millrace.v1.RuleStatus
+	(*MemberSecurity)(nil),         // 59: millrace.v1.MemberSecurity
+	(*NativeHealth)(nil),           // 60: millrace.v1.NativeHealth
+	(*Placement)(nil),              // 61: millrace.v1.Placement
+	(*Build)(nil),                  // 62: millrace.v1.Build
+	(*WorkerAddresses)(nil),        // 63: millrace.v1.WorkerAddresses
+	(*Rules)(nil),                  // 64: millrace.v1.Rules
+	(*Tier)(nil),                   // 65: millrace.v1.Tier
 }
 var file_master_proto_depIdxs = []int32{
 	51, // 0: millrace.v1.StatReply.entry:type_name -> millrace.v1.Entry
-	7,  // 1: millrace.v1.ListRequest.part:type_name -> millrace.v1.ListPart
-	51, // 2: millrace.v1.ListReply.entries:type_name -> millrace.v1.Entry
-	9,  // 3: millrace.v1.ListReply.left_out:type_name -> millrace.v1.LeftOut
-	51, // 4: millrace.v1.LocateReply.entry:type_name -> millrace.v1.Entry
-	11, // 5: millrace.v1.LocateReply.blocks:type_name -> millrace.v1.BlockLocation
-	9,  // 6: millrace.v1.UsageReply.left_out:type_name -> millrace.v1.LeftOut
-	48, // 7: millrace.v1.AddUFSRequest.options:type_name -> millrace.v1.AddUFSRequest.OptionsEntry
-	52, // 8: millrace.v1.AddUFSReply.mount:type_name -> millrace.v1.UFSMount
-	53, // 9: millrace.v1.ListUFSReply.mounts:type_name -> millrace.v1.Mounts
-	49, // 10: millrace.v1.SetUFSRequest.options:type_name -> millrace.v1.SetUFSRequest.OptionsEntry
-	52, // 11: millrace.v1.SetUFSReply.mount:type_name -> millrace.v1.UFSMount
-	54, // 12: millrace.v1.CheckUFSReply.troubles:type_name -> millrace.v1.UFSTrouble
-	28, // 13: millrace.v1.StatusReply.masters:type_name -> millrace.v1.MasterInfo
-	55, // 14: millrace.v1.StatusReply.workers:type_name -> millrace.v1.WorkerInfo
-	53, // 15: millrace.v1.StatusReply.mounts:type_name -> millrace.v1.Mounts
-	56, // 16: millrace.v1.StatusReply.counters:type_name -> millrace.v1.Counters
-	30, // 17: millrace.v1.StatusReply.builds:type_name -> millrace.v1.BuildCount
-	31, // 18: millrace.v1.StatusReply.features:type_name -> millrace.v1.UsedFeature
-	32, // 19: millrace.v1.StatusReply.left_out:type_name -> millrace.v1.MountLeftOut
-	54, // 20: millrace.v1.StatusReply.ufs_troubles:type_name -> millrace.v1.UFSTrouble
-	38, // 21: millrace.v1.StatusReply.gateways:type_name -> millrace.v1.Gateway
-	57, // 22: millrace.v1.StatusReply.rules:type_name -> millrace.v1.RuleStatus
-	58, // 23: millrace.v1.StatusReply.security:type_name -> millrace.v1.MemberSecurity
-	50, // 24: millrace.v1.StatusReply.worker_counters:type_name -> millrace.v1.StatusReply.WorkerCountersEntry
-	59, // 25: millrace.v1.StatusReply.native:type_name -> millrace.v1.NativeHealth
-	9,  // 26: millrace.v1.MountLeftOut.names:type_name -> millrace.v1.LeftOut
-	60, // 27: millrace.v1.Membership.placement:type_name -> millrace.v1.Placement
-	55, // 28: millrace.v1.Membership.workers:type_name -> millrace.v1.WorkerInfo
-	35, // 29: millrace.v1.Membership.hot:type_name -> millrace.v1.HotBlock
-	56, // 30: millrace.v1.ReportClientRequest.counters:type_name -> millrace.v1.Counters
-	61, // 31: millrace.v1.ReportClientRequest.build:type_name -> millrace.v1.Build
-	38, // 32: millrace.v1.ReportClientRequest.gateway:type_name -> millrace.v1.Gateway
-	37, // 33: millrace.v1.ReportClientRequest.mount:type_name -> millrace.v1.MountPlace
-	62, // 34: millrace.v1.RegisterRequest.addresses:type_name -> millrace.v1.WorkerAddresses
-	61, // 35: millrace.v1.RegisterRequest.build:type_name -> millrace.v1.Build
-	60, // 36: millrace.v1.RegisterReply.placement:type_name -> millrace.v1.Placement
-	53, // 37: millrace.v1.RegisterReply.mounts:type_name -> millrace.v1.Mounts
-	63, // 38: millrace.v1.RegisterReply.rules:type_name -> millrace.v1.Rules
-	62, // 39: millrace.v1.HeartbeatRequest.addresses:type_name -> millrace.v1.WorkerAddresses
-	64, // 40: millrace.v1.HeartbeatRequest.tiers:type_name -> millrace.v1.Tier
-	56, // 41: millrace.v1.HeartbeatRequest.counters:type_name -> millrace.v1.Counters
-	43, // 42: millrace.v1.HeartbeatRequest.hottest:type_name -> millrace.v1.BlockHeat
-	61, // 43: millrace.v1.HeartbeatRequest.build:type_name -> millrace.v1.Build
-	54, // 44: millrace.v1.HeartbeatRequest.ufs_troubles:type_name -> millrace.v1.UFSTrouble
-	58, // 45: millrace.v1.HeartbeatRequest.security:type_name -> millrace.v1.MemberSecurity
-	53, // 46: millrace.v1.HeartbeatReply.mounts:type_name -> millrace.v1.Mounts
-	60, // 47: millrace.v1.HeartbeatReply.placement:type_name -> millrace.v1.Placement
-	45, // 48: millrace.v1.HeartbeatReply.masters:type_name -> millrace.v1.MasterAddress
-	63, // 49: millrace.v1.HeartbeatReply.rules:type_name -> millrace.v1.Rules
-	56, // 50: millrace.v1.StatusReply.WorkerCountersEntry.value:type_name -> millrace.v1.Counters
-	4,  // 51: millrace.v1.NamespaceService.Stat:input_type -> millrace.v1.StatRequest
-	6,  // 52: millrace.v1.NamespaceService.List:input_type -> millrace.v1.ListRequest
-	10, // 53: millrace.v1.NamespaceService.Locate:input_type -> millrace.v1.LocateRequest
-	13, // 54: millrace.v1.NamespaceService.Usage:input_type -> millrace.v1.UsageRequest
-	15, // 55: millrace.v1.NamespaceService.Free:input_type -> millrace.v1.FreeRequest
-	2,  // 56: millrace.v1.NamespaceService.Expire:input_type -> millrace.v1.ExpireRequest
-	0,  // 57: millrace.v1.NamespaceService.AuthorizeTicket:input_type -> millrace.v1.AuthorizeTicketRequest
-	17, // 58: millrace.v1.UFSService.AddUFS:input_type -> millrace.v1.AddUFSRequest
-	19, // 59: millrace.v1.UFSService.ListUFS:input_type -> millrace.v1.ListUFSRequest
-	21, // 60: millrace.v1.UFSService.RemoveUFS:input_type -> millrace.v1.RemoveUFSRequest
-	23, // 61: millrace.v1.UFSService.SetUFS:input_type -> millrace.v1.SetUFSRequest
-	27, // 62: millrace.v1.ClusterService.Status:input_type -> millrace.v1.StatusRequest
-	33, // 63: millrace.v1.ClusterService.Watch:input_type -> millrace.v1.WatchRequest
-	25, // 64: millrace.v1.ClusterService.CheckUFS:input_type -> millrace.v1.CheckUFSRequest
-	36, // 65: millrace.v1.ClusterService.ReportClient:input_type -> millrace.v1.ReportClientRequest
-	40, // 66: millrace.v1.WorkerRegistryService.Register:input_type -> millrace.v1.RegisterRequest
-	42, // 67: millrace.v1.WorkerRegistryService.Heartbeat:input_type -> millrace.v1.HeartbeatRequest
-	46, // 68: millrace.v1.WorkerRegistryService.ReportBlocks:input_type -> millrace.v1.ReportBlocksRequest
-	5,  // 69: millrace.v1.NamespaceService.Stat:output_type -> millrace.v1.StatReply
-	8,  // 70: millrace.v1.NamespaceService.List:output_type -> millrace.v1.ListReply
-	12, // 71: millrace.v1.NamespaceService.Locate:output_type -> millrace.v1.LocateReply
-	14, // 72: millrace.v1.NamespaceService.Usage:output_type -> millrace.v1.UsageReply
-	16, // 73: millrace.v1.NamespaceService.Free:output_type -> millrace.v1.FreeReply
-	3,  // 74: millrace.v1.NamespaceService.Expire:output_type -> millrace.v1.ExpireReply
-	1,  // 75: millrace.v1.NamespaceService.AuthorizeTicket:output_type -> millrace.v1.AuthorizeTicketReply
-	18, // 76: millrace.v1.UFSService.AddUFS:output_type -> millrace.v1.AddUFSReply
-	20, // 77: millrace.v1.UFSService.ListUFS:output_type -> millrace.v1.ListUFSReply
-	22, // 78: millrace.v1.UFSService.RemoveUFS:output_type -> millrace.v1.RemoveUFSReply
-	24, // 79: millrace.v1.UFSService.SetUFS:output_type -> millrace.v1.SetUFSReply
-	29, // 80: millrace.v1.ClusterService.Status:output_type -> millrace.v1.StatusReply
-	34, // 81: millrace.v1.ClusterService.Watch:output_type -> millrace.v1.Membership
-	26, // 82: millrace.v1.ClusterService.CheckUFS:output_type -> millrace.v1.CheckUFSReply
-	39, // 83: millrace.v1.ClusterService.ReportClient:output_type -> millrace.v1.ReportClientReply
-	41, // 84: millrace.v1.WorkerRegistryService.Register:output_type -> millrace.v1.RegisterReply
-	44, // 85: millrace.v1.WorkerRegistryService.Heartbeat:output_type -> millrace.v1.HeartbeatReply
-	47, // 86: millrace.v1.WorkerRegistryService.ReportBlocks:output_type -> millrace.v1.ReportBlocksReply
-	69, // [69:87] is the sub-list for method output_type
-	51, // [51:69] is the sub-list for method input_type
-	51, // [51:51] is the sub-list for extension type_name
-	51, // [51:51] is the sub-list for extension extendee
-	0,  // [0:51] is the sub-list for field type_name
+	52, // 1: millrace.v1.StatReply.parts:type_name -> millrace.v1.ClientParts
+	7,  // 2: millrace.v1.ListRequest.part:type_name -> millrace.v1.ListPart
+	51, // 3: millrace.v1.ListReply.entries:type_name -> millrace.v1.Entry
+	9,  // 4: millrace.v1.ListReply.left_out:type_name -> millrace.v1.LeftOut
+	51, // 5: millrace.v1.LocateReply.entry:type_name -> millrace.v1.Entry
+	11, // 6: millrace.v1.LocateReply.blocks:type_name -> millrace.v1.BlockLocation
+	9,  // 7: millrace.v1.UsageReply.left_out:type_name -> millrace.v1.LeftOut
+	48, // 8: millrace.v1.AddUFSRequest.options:type_name -> millrace.v1.AddUFSRequest.OptionsEntry
+	53, // 9: millrace.v1.AddUFSReply.mount:type_name -> millrace.v1.UFSMount
+	54, // 10: millrace.v1.ListUFSReply.mounts:type_name -> millrace.v1.Mounts
+	49, // 11: millrace.v1.SetUFSRequest.options:type_name -> millrace.v1.SetUFSRequest.OptionsEntry
+	53, // 12: millrace.v1.SetUFSReply.mount:type_name -> millrace.v1.UFSMount
+	55, // 13: millrace.v1.CheckUFSReply.troubles:type_name -> millrace.v1.UFSTrouble
+	28, // 14: millrace.v1.StatusReply.masters:type_name -> millrace.v1.MasterInfo
+	56, // 15: millrace.v1.StatusReply.workers:type_name -> millrace.v1.WorkerInfo
+	54, // 16: millrace.v1.StatusReply.mounts:type_name -> millrace.v1.Mounts
+	57, // 17: millrace.v1.StatusReply.counters:type_name -> millrace.v1.Counters
+	30, // 18: millrace.v1.StatusReply.builds:type_name -> millrace.v1.BuildCount
+	31, // 19: millrace.v1.StatusReply.features:type_name -> millrace.v1.UsedFeature
+	32, // 20: millrace.v1.StatusReply.left_out:type_name -> millrace.v1.MountLeftOut
+	55, // 21: millrace.v1.StatusReply.ufs_troubles:type_name -> millrace.v1.UFSTrouble
+	38, // 22: millrace.v1.StatusReply.gateways:type_name -> millrace.v1.Gateway
+	58, // 23: millrace.v1.StatusReply.rules:type_name -> millrace.v1.RuleStatus
+	59, // 24: millrace.v1.StatusReply.security:type_name -> millrace.v1.MemberSecurity
+	50, // 25: millrace.v1.StatusReply.worker_counters:type_name -> millrace.v1.StatusReply.WorkerCountersEntry
+	60, // 26: millrace.v1.StatusReply.native:type_name -> millrace.v1.NativeHealth
+	9,  // 27: millrace.v1.MountLeftOut.names:type_name -> millrace.v1.LeftOut
+	61, // 28: millrace.v1.Membership.placement:type_name -> millrace.v1.Placement
+	56, // 29: millrace.v1.Membership.workers:type_name -> millrace.v1.WorkerInfo
+	35, // 30: millrace.v1.Membership.hot:type_name -> millrace.v1.HotBlock
+	57, // 31: millrace.v1.ReportClientRequest.counters:type_name -> millrace.v1.Counters
+	62, // 32: millrace.v1.ReportClientRequest.build:type_name -> millrace.v1.Build
+	38, // 33: millrace.v1.ReportClientRequest.gateway:type_name -> millrace.v1.Gateway
+	37, // 34: millrace.v1.ReportClientRequest.mount:type_name -> millrace.v1.MountPlace
+	63, // 35: millrace.v1.RegisterRequest.addresses:type_name -> millrace.v1.WorkerAddresses
+	62, // 36: millrace.v1.RegisterRequest.build:type_name -> millrace.v1.Build
+	61, // 37: millrace.v1.RegisterReply.placement:type_name -> millrace.v1.Placement
+	54, // 38: millrace.v1.RegisterReply.mounts:type_name -> millrace.v1.Mounts
+	64, // 39: millrace.v1.RegisterReply.rules:type_name -> millrace.v1.Rules
+	63, // 40: millrace.v1.HeartbeatRequest.addresses:type_name -> millrace.v1.WorkerAddresses
+	65, // 41: millrace.v1.HeartbeatRequest.tiers:type_name -> millrace.v1.Tier
+	57, // 42: millrace.v1.HeartbeatRequest.counters:type_name -> millrace.v1.Counters
+	43, // 43: millrace.v1.HeartbeatRequest.hottest:type_name -> millrace.v1.BlockHeat
+	62, // 44: millrace.v1.HeartbeatRequest.build:type_name -> millrace.v1.Build
+	55, // 45: millrace.v1.HeartbeatRequest.ufs_troubles:type_name -> millrace.v1.UFSTrouble
+	59, // 46: millrace.v1.HeartbeatRequest.security:type_name -> millrace.v1.MemberSecurity
+	54, // 47: millrace.v1.HeartbeatReply.mounts:type_name -> millrace.v1.Mounts
+	61, // 48: millrace.v1.HeartbeatReply.placement:type_name -> millrace.v1.Placement
+	45, // 49: millrace.v1.HeartbeatReply.masters:type_name -> millrace.v1.MasterAddress
+	64, // 50: millrace.v1.HeartbeatReply.rules:type_name -> millrace.v1.Rules
+	57, // 51: millrace.v1.StatusReply.WorkerCountersEntry.value:type_name -> millrace.v1.Counters
+	4,  // 52: millrace.v1.NamespaceService.Stat:input_type -> millrace.v1.StatRequest
+	6,  // 53: millrace.v1.NamespaceService.List:input_type -> millrace.v1.ListRequest
+	10, // 54: millrace.v1.NamespaceService.Locate:input_type -> millrace.v1.LocateRequest
+	13, // 55: millrace.v1.NamespaceService.Usage:input_type -> millrace.v1.UsageRequest
+	15, // 56: millrace.v1.NamespaceService.Free:input_type -> millrace.v1.FreeRequest
+	2,  // 57: millrace.v1.NamespaceService.Expire:input_type -> millrace.v1.ExpireRequest
+	0,  // 58: millrace.v1.NamespaceService.AuthorizeTicket:input_type -> millrace.v1.AuthorizeTicketRequest
+	17, // 59: millrace.v1.UFSService.AddUFS:input_type -> millrace.v1.AddUFSRequest
+	19, // 60: millrace.v1.UFSService.ListUFS:input_type -> millrace.v1.ListUFSRequest
+	21, // 61: millrace.v1.UFSService.RemoveUFS:input_type -> millrace.v1.RemoveUFSRequest
+	23, // 62: millrace.v1.UFSService.SetUFS:input_type -> millrace.v1.SetUFSRequest
+	27, // 63: millrace.v1.ClusterService.Status:input_type -> millrace.v1.StatusRequest
+	33, // 64: millrace.v1.ClusterService.Watch:input_type -> millrace.v1.WatchRequest
+	25, // 65: millrace.v1.ClusterService.CheckUFS:input_type -> millrace.v1.CheckUFSRequest
+	36, // 66: millrace.v1.ClusterService.ReportClient:input_type -> millrace.v1.ReportClientRequest
+	40, // 67: millrace.v1.WorkerRegistryService.Register:input_type -> millrace.v1.RegisterRequest
+	42, // 68: millrace.v1.WorkerRegistryService.Heartbeat:input_type -> millrace.v1.HeartbeatRequest
+	46, // 69: millrace.v1.WorkerRegistryService.ReportBlocks:input_type -> millrace.v1.ReportBlocksRequest
+	5,  // 70: millrace.v1.NamespaceService.Stat:output_type -> millrace.v1.StatReply
+	8,  // 71: millrace.v1.NamespaceService.List:output_type -> millrace.v1.ListReply
+	12, // 72: millrace.v1.NamespaceService.Locate:output_type -> millrace.v1.LocateReply
+	14, // 73: millrace.v1.NamespaceService.Usage:output_type -> millrace.v1.UsageReply
+	16, // 74: millrace.v1.NamespaceService.Free:output_type -> millrace.v1.FreeReply
+	3,  // 75: millrace.v1.NamespaceService.Expire:output_type -> millrace.v1.ExpireReply
+	1,  // 76: millrace.v1.NamespaceService.AuthorizeTicket:output_type -> millrace.v1.AuthorizeTicketReply
+	18, // 77: millrace.v1.UFSService.AddUFS:output_type -> millrace.v1.AddUFSReply
+	20, // 78: millrace.v1.UFSService.ListUFS:output_type -> millrace.v1.ListUFSReply
+	22, // 79: millrace.v1.UFSService.RemoveUFS:output_type -> millrace.v1.RemoveUFSReply
+	24, // 80: millrace.v1.UFSService.SetUFS:output_type -> millrace.v1.SetUFSReply
+	29, // 81: millrace.v1.ClusterService.Status:output_type -> millrace.v1.StatusReply
+	34, // 82: millrace.v1.ClusterService.Watch:output_type -> millrace.v1.Membership
+	26, // 83: millrace.v1.ClusterService.CheckUFS:output_type -> millrace.v1.CheckUFSReply
+	39, // 84: millrace.v1.ClusterService.ReportClient:output_type -> millrace.v1.ReportClientReply
+	41, // 85: millrace.v1.WorkerRegistryService.Register:output_type -> millrace.v1.RegisterReply
+	44, // 86: millrace.v1.WorkerRegistryService.Heartbeat:output_type -> millrace.v1.HeartbeatReply
+	47, // 87: millrace.v1.WorkerRegistryService.ReportBlocks:output_type -> millrace.v1.ReportBlocksReply
+	70, // [70:88] is the sub-list for method output_type
+	52, // [52:70] is the sub-list for method input_type
+	52, // [52:52] is the sub-list for extension type_name
+	52, // [52:52] is the sub-list for extension extendee
+	0,  // [0:52] is the sub-list for field type_name
 }
 
 func init() { file_master_proto_init() }

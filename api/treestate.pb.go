@@ -1136,6 +1136,7 @@ type TreeCommit struct {
 	Draft       uint64                 `protobuf:"fixed64,11,opt,name=draft,proto3" json:"draft,omitempty"`                                                                             // a hash of the draft's ID
 	Repeated    bool                   `protobuf:"varint,12,opt,name=repeated,proto3" json:"repeated,omitempty"`                                                                        // an earlier run of the worker may have committed the draft
 	Synced      []*TreeSynced          `protobuf:"bytes,13,rep,name=synced,proto3" json:"synced,omitempty"`                                                                             // of its segments
+	Upload      *ClientUpload          `protobuf:"bytes,17,opt,name=upload,proto3" json:"upload,omitempty"`                                                                             // of a native file that is replaced; needs the feature upload-etags
 	// Under write-back:
 	Open bool `protobuf:"varint,14,opt,name=open,proto3" json:"open,omitempty"` // no close or fsync asked for it, so it is uploaded late and holds back nothing
 	// The extents have all bytes of the version base_tag, which so far were in an object alone. It
@@ -1264,6 +1265,13 @@ func (x *TreeCommit) GetRepeated() bool {
 func (x *TreeCommit) GetSynced() []*TreeSynced {
 	if x != nil {
 		return x.Synced
+	}
+	return nil
+}
+
+func (x *TreeCommit) GetUpload() *ClientUpload {
+	if x != nil {
+		return x.Upload
 	}
 	return nil
 }
@@ -2424,6 +2432,7 @@ type TreeInode struct {
 	// The file waits for its first commit. Until then it is not uploaded, and the leader removes it if
 	// nobody has it open. Needs the feature provisional-files.
 	Provisional bool   `protobuf:"varint,36,opt,name=provisional,proto3" json:"provisional,omitempty"`
+	Etag        string `protobuf:"bytes,37,opt,name=etag,proto3" json:"etag,omitempty"` // from the ClientUpload of its last commit
 	XattrBytes  uint32 `protobuf:"varint,20,opt,name=xattr_bytes,json=xattrBytes,proto3" json:"xattr_bytes,omitempty"`
 	Subdirs     uint32 `protobuf:"varint,21,opt,name=subdirs,proto3" json:"subdirs,omitempty"` // of a directory
 	// It has ever had an exclusive lock of flock(2), and of fcntl(2).
@@ -2635,6 +2644,13 @@ func (x *TreeInode) GetProvisional() bool {
 	return false
 }
 
+func (x *TreeInode) GetEtag() string {
+	if x != nil {
+		return x.Etag
+	}
+	return ""
+}
+
 func (x *TreeInode) GetXattrBytes() uint32 {
 	if x != nil {
 		return x.XattrBytes
@@ -2734,6 +2750,7 @@ type TreeContent struct {
 	Version uint64                 `protobuf:"varint,3,opt,name=version,proto3" json:"version,omitempty"`
 	Since   uint64                 `protobuf:"varint,4,opt,name=since,proto3" json:"since,omitempty"`
 	Headers map[string][]byte      `protobuf:"bytes,5,rep,name=headers,proto3" json:"headers,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	Parts   *ClientParts           `protobuf:"bytes,11,opt,name=parts,proto3" json:"parts,omitempty"` // from the ClientUpload of its last commit
 	// Under write-back:
 	Object   []byte `protobuf:"bytes,6,opt,name=object,proto3" json:"object,omitempty"`      // a key whose object has these bytes, if the key's record says so too
 	Released bool   `protobuf:"varint,7,opt,name=released,proto3" json:"released,omitempty"` // it has no extents, and is read from that object, or from origin
@@ -2806,6 +2823,13 @@ func (x *TreeContent) GetSince() uint64 {
 func (x *TreeContent) GetHeaders() map[string][]byte {
 	if x != nil {
 		return x.Headers
+	}
+	return nil
+}
+
+func (x *TreeContent) GetParts() *ClientParts {
+	if x != nil {
+		return x.Parts
 	}
 	return nil
 }
@@ -5123,7 +5147,7 @@ const file_treestate_proto_rawDesc = "" +
 	"\x0exattrs_missing\x18\x04 \x01(\bR\rxattrsMissing\x12%\n" +
 	"\x0exattrs_present\x18\x05 \x01(\bR\rxattrsPresent\x12%\n" +
 	"\x02at\x18\x06 \x01(\v2\x15.millrace.v1.TreeNameR\x02at\x12\x16\n" +
-	"\x06closed\x18\a \x01(\bR\x06closed\"\x8e\x05\n" +
+	"\x06closed\x18\a \x01(\bR\x06closed\"\xc1\x05\n" +
 	"\n" +
 	"TreeCommit\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12%\n" +
@@ -5140,7 +5164,8 @@ const file_treestate_proto_rawDesc = "" +
 	" \x03(\v2$.millrace.v1.TreeCommit.HeadersEntryR\aheaders\x12\x14\n" +
 	"\x05draft\x18\v \x01(\x06R\x05draft\x12\x1a\n" +
 	"\brepeated\x18\f \x01(\bR\brepeated\x12/\n" +
-	"\x06synced\x18\r \x03(\v2\x17.millrace.v1.TreeSyncedR\x06synced\x12\x12\n" +
+	"\x06synced\x18\r \x03(\v2\x17.millrace.v1.TreeSyncedR\x06synced\x121\n" +
+	"\x06upload\x18\x11 \x01(\v2\x19.millrace.v1.ClientUploadR\x06upload\x12\x12\n" +
 	"\x04open\x18\x0e \x01(\bR\x04open\x12\x17\n" +
 	"\acopy_up\x18\x0f \x01(\bR\x06copyUp\x121\n" +
 	"\x06staged\x18\x10 \x01(\v2\x19.millrace.v1.StoredObjectR\x06staged\x1a:\n" +
@@ -5241,7 +5266,7 @@ const file_treestate_proto_rawDesc = "" +
 	"\boutdated\x18\t \x01(\bR\boutdated\x12\"\n" +
 	"\rneeds_copy_up\x18\n" +
 	" \x01(\bR\vneedsCopyUp\x12\x1a\n" +
-	"\battempts\x18\v \x03(\x04R\battempts\"\x99\a\n" +
+	"\battempts\x18\v \x03(\x04R\battempts\"\xad\a\n" +
 	"\tTreeInode\x12\x16\n" +
 	"\x06volume\x18\x01 \x01(\x04R\x06volume\x12\x12\n" +
 	"\x04mode\x18\x02 \x01(\rR\x04mode\x12\x10\n" +
@@ -5267,7 +5292,8 @@ const file_treestate_proto_rawDesc = "" +
 	"\x03acl\x18\" \x01(\fR\x03acl\x12\x1f\n" +
 	"\vdefault_acl\x18# \x01(\fR\n" +
 	"defaultAcl\x12 \n" +
-	"\vprovisional\x18$ \x01(\bR\vprovisional\x12\x1f\n" +
+	"\vprovisional\x18$ \x01(\bR\vprovisional\x12\x12\n" +
+	"\x04etag\x18% \x01(\tR\x04etag\x12\x1f\n" +
 	"\vxattr_bytes\x18\x14 \x01(\rR\n" +
 	"xattrBytes\x12\x18\n" +
 	"\asubdirs\x18\x15 \x01(\rR\asubdirs\x12\x18\n" +
@@ -5282,13 +5308,14 @@ const file_treestate_proto_rawDesc = "" +
 	"\auntimed\x18  \x01(\bR\auntimed\x12\x1a\n" +
 	"\bsnapshot\x18\x1d \x01(\x04R\bsnapshot\x12#\n" +
 	"\rfirst_content\x18\x1e \x01(\x04R\ffirstContent\x12\x1b\n" +
-	"\tread_only\x18\x1f \x01(\bR\breadOnly\"\xff\x02\n" +
+	"\tread_only\x18\x1f \x01(\bR\breadOnly\"\xaf\x03\n" +
 	"\vTreeContent\x12\x16\n" +
 	"\x06volume\x18\x01 \x01(\x04R\x06volume\x12\x14\n" +
 	"\x05inode\x18\x02 \x01(\x04R\x05inode\x12\x18\n" +
 	"\aversion\x18\x03 \x01(\x04R\aversion\x12\x14\n" +
 	"\x05since\x18\x04 \x01(\x04R\x05since\x12?\n" +
-	"\aheaders\x18\x05 \x03(\v2%.millrace.v1.TreeContent.HeadersEntryR\aheaders\x12\x16\n" +
+	"\aheaders\x18\x05 \x03(\v2%.millrace.v1.TreeContent.HeadersEntryR\aheaders\x12.\n" +
+	"\x05parts\x18\v \x01(\v2\x18.millrace.v1.ClientPartsR\x05parts\x12\x16\n" +
 	"\x06object\x18\x06 \x01(\fR\x06object\x12\x1a\n" +
 	"\breleased\x18\a \x01(\bR\breleased\x12\x14\n" +
 	"\x05users\x18\b \x01(\rR\x05users\x12\x18\n" +
@@ -5601,7 +5628,9 @@ var file_treestate_proto_goTypes = []any{
 	nil,                      // 49: millrace.v1.TreeSynced.LengthsEntry
 	nil,                      // 50: millrace.v1.TreeContent.HeadersEntry
 	(*AttrChange)(nil),       // 51: millrace.v1.AttrChange
-	(*Xattr)(nil),            // 52: millrace.v1.Xattr
+	(*ClientUpload)(nil),     // 52: millrace.v1.ClientUpload
+	(*ClientParts)(nil),      // 53: millrace.v1.ClientParts
+	(*Xattr)(nil),            // 54: millrace.v1.Xattr
 }
 var file_treestate_proto_depIdxs = []int32{
 	3,  // 0: millrace.v1.TreeOp.stamp:type_name -> millrace.v1.Stamp
@@ -5636,58 +5665,60 @@ var file_treestate_proto_depIdxs = []int32{
 	51, // 29: millrace.v1.TreeCommit.attr:type_name -> millrace.v1.AttrChange
 	48, // 30: millrace.v1.TreeCommit.headers:type_name -> millrace.v1.TreeCommit.HeadersEntry
 	14, // 31: millrace.v1.TreeCommit.synced:type_name -> millrace.v1.TreeSynced
-	30, // 32: millrace.v1.TreeCommit.staged:type_name -> millrace.v1.StoredObject
-	14, // 33: millrace.v1.TreeSegments.synced:type_name -> millrace.v1.TreeSynced
-	15, // 34: millrace.v1.TreeSegments.moves:type_name -> millrace.v1.TreeMove
-	13, // 35: millrace.v1.TreeSegments.secondaries:type_name -> millrace.v1.TreeSecondaries
-	49, // 36: millrace.v1.TreeSynced.lengths:type_name -> millrace.v1.TreeSynced.LengthsEntry
-	11, // 37: millrace.v1.TreeMove.to:type_name -> millrace.v1.TreeExtent
-	40, // 38: millrace.v1.TreeReplicas.verified:type_name -> millrace.v1.TreeReplica
-	40, // 39: millrace.v1.TreeReplicas.drop:type_name -> millrace.v1.TreeReplica
-	18, // 40: millrace.v1.TreeEncode.encoding:type_name -> millrace.v1.SegmentEncoding
-	23, // 41: millrace.v1.TreeLock.ranges:type_name -> millrace.v1.LockRange
-	26, // 42: millrace.v1.TreeResult.inode:type_name -> millrace.v1.TreeInode
-	23, // 43: millrace.v1.TreeResult.conflict:type_name -> millrace.v1.LockRange
-	50, // 44: millrace.v1.TreeContent.headers:type_name -> millrace.v1.TreeContent.HeadersEntry
-	30, // 45: millrace.v1.TreeContent.origin:type_name -> millrace.v1.StoredObject
-	29, // 46: millrace.v1.TreeVolume.rounds:type_name -> millrace.v1.TreeRounds
-	32, // 47: millrace.v1.TreeBelow.names:type_name -> millrace.v1.TreeAdopt
-	30, // 48: millrace.v1.TreeAdopt.object:type_name -> millrace.v1.StoredObject
-	51, // 49: millrace.v1.TreeAdopt.attr:type_name -> millrace.v1.AttrChange
-	35, // 50: millrace.v1.TreeKey.stored:type_name -> millrace.v1.TreeState
-	36, // 51: millrace.v1.TreeKey.pending:type_name -> millrace.v1.TreeBacklog
-	36, // 52: millrace.v1.TreeKey.next:type_name -> millrace.v1.TreeBacklog
-	34, // 53: millrace.v1.TreeKey.pinned:type_name -> millrace.v1.TreePinned
-	26, // 54: millrace.v1.TreePinned.inode:type_name -> millrace.v1.TreeInode
-	52, // 55: millrace.v1.TreePinned.xattrs:type_name -> millrace.v1.Xattr
-	35, // 56: millrace.v1.TreePinned.state:type_name -> millrace.v1.TreeState
-	36, // 57: millrace.v1.TreePinned.next:type_name -> millrace.v1.TreeBacklog
-	38, // 58: millrace.v1.TreeKeySteps.steps:type_name -> millrace.v1.TreeKeyStep
-	1,  // 59: millrace.v1.TreeKeyStep.kind:type_name -> millrace.v1.TreeKeyStep.Kind
-	35, // 60: millrace.v1.TreeKeyStep.state:type_name -> millrace.v1.TreeState
-	30, // 61: millrace.v1.TreeKeyStep.object:type_name -> millrace.v1.StoredObject
-	40, // 62: millrace.v1.TreeSegment.replicas:type_name -> millrace.v1.TreeReplica
-	18, // 63: millrace.v1.TreeSegment.encoding:type_name -> millrace.v1.SegmentEncoding
-	4,  // 64: millrace.v1.TreeSnapshot.at:type_name -> millrace.v1.TreeName
-	0,  // 65: millrace.v1.TreeSnapshot.method:type_name -> millrace.v1.SnapshotMethod
-	43, // 66: millrace.v1.TreeSnapshot.totals:type_name -> millrace.v1.SnapshotTotals
-	0,  // 67: millrace.v1.TreeSchedule.method:type_name -> millrace.v1.SnapshotMethod
-	44, // 68: millrace.v1.TreeSnapshotStep.schedule:type_name -> millrace.v1.TreeSchedule
-	42, // 69: millrace.v1.TreeSnapshotStep.submit:type_name -> millrace.v1.TreeSnapshot
-	46, // 70: millrace.v1.TreeSnapshotStep.add:type_name -> millrace.v1.TreeNodes
-	47, // 71: millrace.v1.TreeSnapshotStep.replace:type_name -> millrace.v1.TreeNode
-	43, // 72: millrace.v1.TreeSnapshotStep.publish:type_name -> millrace.v1.SnapshotTotals
-	25, // 73: millrace.v1.TreeSnapshotStep.fail:type_name -> millrace.v1.TreeResult
-	25, // 74: millrace.v1.TreeSnapshotStep.skip:type_name -> millrace.v1.TreeResult
-	47, // 75: millrace.v1.TreeNodes.nodes:type_name -> millrace.v1.TreeNode
-	26, // 76: millrace.v1.TreeNode.inode:type_name -> millrace.v1.TreeInode
-	52, // 77: millrace.v1.TreeNode.xattrs:type_name -> millrace.v1.Xattr
-	30, // 78: millrace.v1.TreeNode.origin:type_name -> millrace.v1.StoredObject
-	79, // [79:79] is the sub-list for method output_type
-	79, // [79:79] is the sub-list for method input_type
-	79, // [79:79] is the sub-list for extension type_name
-	79, // [79:79] is the sub-list for extension extendee
-	0,  // [0:79] is the sub-list for field type_name
+	52, // 32: millrace.v1.TreeCommit.upload:type_name -> millrace.v1.ClientUpload
+	30, // 33: millrace.v1.TreeCommit.staged:type_name -> millrace.v1.StoredObject
+	14, // 34: millrace.v1.TreeSegments.synced:type_name -> millrace.v1.TreeSynced
+	15, // 35: millrace.v1.TreeSegments.moves:type_name -> millrace.v1.TreeMove
+	13, // 36: millrace.v1.TreeSegments.secondaries:type_name -> millrace.v1.TreeSecondaries
+	49, // 37: millrace.v1.TreeSynced.lengths:type_name -> millrace.v1.TreeSynced.LengthsEntry
+	11, // 38: millrace.v1.TreeMove.to:type_name -> millrace.v1.TreeExtent
+	40, // 39: millrace.v1.TreeReplicas.verified:type_name -> millrace.v1.TreeReplica
+	40, // 40: millrace.v1.TreeReplicas.drop:type_name -> millrace.v1.TreeReplica
+	18, // 41: millrace.v1.TreeEncode.encoding:type_name -> millrace.v1.SegmentEncoding
+	23, // 42: millrace.v1.TreeLock.ranges:type_name -> millrace.v1.LockRange
+	26, // 43: millrace.v1.TreeResult.inode:type_name -> millrace.v1.TreeInode
+	23, // 44: millrace.v1.TreeResult.conflict:type_name -> millrace.v1.LockRange
+	50, // 45: millrace.v1.TreeContent.headers:type_name -> millrace.v1.TreeContent.HeadersEntry
+	53, // 46: millrace.v1.TreeContent.parts:type_name -> millrace.v1.ClientParts
+	30, // 47: millrace.v1.TreeContent.origin:type_name -> millrace.v1.StoredObject
+	29, // 48: millrace.v1.TreeVolume.rounds:type_name -> millrace.v1.TreeRounds
+	32, // 49: millrace.v1.TreeBelow.names:type_name -> millrace.v1.TreeAdopt
+	30, // 50: millrace.v1.TreeAdopt.object:type_name -> millrace.v1.StoredObject
+	51, // 51: millrace.v1.TreeAdopt.attr:type_name -> millrace.v1.AttrChange
+	35, // 52: millrace.v1.TreeKey.stored:type_name -> millrace.v1.TreeState
+	36, // 53: millrace.v1.TreeKey.pending:type_name -> millrace.v1.TreeBacklog
+	36, // 54: millrace.v1.TreeKey.next:type_name -> millrace.v1.TreeBacklog
+	34, // 55: millrace.v1.TreeKey.pinned:type_name -> millrace.v1.TreePinned
+	26, // 56: millrace.v1.TreePinned.inode:type_name -> millrace.v1.TreeInode
+	54, // 57: millrace.v1.TreePinned.xattrs:type_name -> millrace.v1.Xattr
+	35, // 58: millrace.v1.TreePinned.state:type_name -> millrace.v1.TreeState
+	36, // 59: millrace.v1.TreePinned.next:type_name -> millrace.v1.TreeBacklog
+	38, // 60: millrace.v1.TreeKeySteps.steps:type_name -> millrace.v1.TreeKeyStep
+	1,  // 61: millrace.v1.TreeKeyStep.kind:type_name -> millrace.v1.TreeKeyStep.Kind
+	35, // 62: millrace.v1.TreeKeyStep.state:type_name -> millrace.v1.TreeState
+	30, // 63: millrace.v1.TreeKeyStep.object:type_name -> millrace.v1.StoredObject
+	40, // 64: millrace.v1.TreeSegment.replicas:type_name -> millrace.v1.TreeReplica
+	18, // 65: millrace.v1.TreeSegment.encoding:type_name -> millrace.v1.SegmentEncoding
+	4,  // 66: millrace.v1.TreeSnapshot.at:type_name -> millrace.v1.TreeName
+	0,  // 67: millrace.v1.TreeSnapshot.method:type_name -> millrace.v1.SnapshotMethod
+	43, // 68: millrace.v1.TreeSnapshot.totals:type_name -> millrace.v1.SnapshotTotals
+	0,  // 69: millrace.v1.TreeSchedule.method:type_name -> millrace.v1.SnapshotMethod
+	44, // 70: millrace.v1.TreeSnapshotStep.schedule:type_name -> millrace.v1.TreeSchedule
+	42, // 71: millrace.v1.TreeSnapshotStep.submit:type_name -> millrace.v1.TreeSnapshot
+	46, // 72: millrace.v1.TreeSnapshotStep.add:type_name -> millrace.v1.TreeNodes
+	47, // 73: millrace.v1.TreeSnapshotStep.replace:type_name -> millrace.v1.TreeNode
+	43, // 74: millrace.v1.TreeSnapshotStep.publish:type_name -> millrace.v1.SnapshotTotals
+	25, // 75: millrace.v1.TreeSnapshotStep.fail:type_name -> millrace.v1.TreeResult
+	25, // 76: millrace.v1.TreeSnapshotStep.skip:type_name -> millrace.v1.TreeResult
+	47, // 77: millrace.v1.TreeNodes.nodes:type_name -> millrace.v1.TreeNode
+	26, // 78: millrace.v1.TreeNode.inode:type_name -> millrace.v1.TreeInode
+	54, // 79: millrace.v1.TreeNode.xattrs:type_name -> millrace.v1.Xattr
+	30, // 80: millrace.v1.TreeNode.origin:type_name -> millrace.v1.StoredObject
+	81, // [81:81] is the sub-list for method output_type
+	81, // [81:81] is the sub-list for method input_type
+	81, // [81:81] is the sub-list for extension type_name
+	81, // [81:81] is the sub-list for extension extendee
+	0,  // [0:81] is the sub-list for field type_name
 }
 
 func init() { file_treestate_proto_init() }

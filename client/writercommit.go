@@ -68,7 +68,7 @@ func (w *Writer) CloseAs(pieces []block.Extent, o WriteOptions) error {
 	headers := make(map[string]string)
 	maps.Copy(headers, w.o.Headers)
 	maps.Copy(headers, o.Headers)
-	w.o.Headers = headers
+	w.o.Headers, w.o.S3Upload = headers, o.S3Upload
 	flat := []int64{0, 0}
 	for _, e := range pieces {
 		if n := len(flat); flat[n-2]+flat[n-1] == e.Offset && e.Length >= 0 {
@@ -106,7 +106,7 @@ func (w *Writer) commit(pieces []int64) error {
 	if w.o.Exclusive || w.o.IfVersion != "" {
 		r.Tag, r.Commit.Strict, r.Commit.Exclusive = []byte(w.wantedTag()), true, w.provisional
 	}
-	r.Commit.Subscriber, r.Commit.Open = w.c.invalidations.subscriber, w.unasked
+	r.Commit.Subscriber, r.Commit.Open, r.Commit.Upload = w.c.invalidations.subscriber, w.unasked, w.o.S3Upload.message()
 	asked := time.Now()
 	reply, err := d.ask(w.life, r, last.data)
 	w.c.entries.invalidate(w.path)

@@ -34,6 +34,8 @@ type WriteOptions struct {
 	// Headers are kept by object stores: "content-type", "x-amz-meta-NAME" and their like,
 	// in lower case.
 	Headers map[string]string
+	// S3Upload counts only in CloseAs, of a writer without Keep.
+	S3Upload *S3Upload
 	// Recover has the worker keep for a day what was written and is not stored in the end,
 	// unless the writer is aborted; see RecoveryFiles. It is for writers whose errors may
 	// reach nobody, as those of a mount. Native under-stores keep nothing for it.
@@ -63,6 +65,7 @@ func (c *Client) OpenWriter(ctx context.Context, path string, o WriteOptions) (*
 	if err != nil {
 		return nil, err
 	}
+	o.S3Upload = nil
 	w := &Writer{c: c, user: userOf(ctx), path: path, o: o, attr: o.Attr, depends: o.Keep, changed: true}
 	if err = w.makeProvisional(ctx); err == nil && !w.provisional {
 		err = w.look(ctx)

@@ -21,7 +21,7 @@ import (
 // The URI of every native under-store, and its key in a Registry. The cluster itself keeps the
 // files of one: their names on the masters, and their bytes on the workers.
 const (
-	NativeURI    = "native:"
+	NativeURI    = ufskind.NativeURI
 	NativeScheme = "native"
 )
 

@@ -151,6 +151,7 @@ func (c *change) write(n Inode, op *api.TreeCommit) error {
 		c.volume.Bytes += grown
 	}
 	content.Version, content.Since = n.GetVersion(), n.GetSince()
+	n.Etag, content.Parts = op.GetUpload().GetEtag(), op.GetUpload().GetParts()
 	c.save(key(contents, n.GetContent()), content)
 	return nil
 }

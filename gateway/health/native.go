@@ -6,11 +6,11 @@ import (
 
 	"millrace/client"
 	"millrace/internal/text"
+	"millrace/internal/ufskind"
 )
 
 // These repeat the packages ufs and block, which users of the SDK do not import.
 const (
-	nativeURI = "native:"
 	maxCopies = 3
 	shards    = 6
 )
@@ -18,7 +18,7 @@ const (
 // HasNative reports whether the caller sees an under-store of whose files the workers keep copies:
 // a native one, or one with write-back.
 func HasNative(st *client.Status) bool {
-	return slices.ContainsFunc(st.UFS, func(m client.UFSMount) bool { return m.URI == nativeURI || m.WriteBack })
+	return slices.ContainsFunc(st.UFS, func(m client.UFSMount) bool { return m.URI == ufskind.NativeURI || m.WriteBack })
 }
 
 // NativeFaults returns the problems and warnings about the copies of native and write-back files,
@@ -27,7 +27,7 @@ func NativeFaults(st *client.Status) (f Findings) {
 	if st.Native == nil {
 		if HasNative(st) {
 			check := "copies of native files"
-			if !slices.ContainsFunc(st.UFS, func(m client.UFSMount) bool { return m.URI == nativeURI }) {
+			if !slices.ContainsFunc(st.UFS, func(m client.UFSMount) bool { return m.URI == ufskind.NativeURI }) {
 				check = "pending changes"
 			}
 			f.Warn(check, "they are not known: there is no leader, or it has not counted them yet", "ask again in a few seconds")

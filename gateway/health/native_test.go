@@ -5,10 +5,11 @@ import (
 	"testing"
 
 	"millrace/client"
+	"millrace/internal/ufskind"
 )
 
 func TestNative(t *testing.T) {
-	bound := []client.UFSMount{{Path: "/s", URI: nativeURI}}
+	bound := []client.UFSMount{{Path: "/s", URI: ufskind.NativeURI}}
 	store := func(u client.NativeUFS) client.Status {
 		u.Path, u.LiveBytes = "/s", 4096
 		return client.Status{UFS: bound, Native: &client.NativeStatus{UFS: []client.NativeUFS{u}}}
@@ -60,7 +61,7 @@ func TestNative(t *testing.T) {
 
 // A native under-store has no credentials that could be fixed.
 func TestAdviceForANativeUnderStoreThatFails(t *testing.T) {
-	e, st := &checker{}, &client.Status{UFS: []client.UFSMount{{Path: "/s", URI: nativeURI}}}
+	e, st := &checker{}, &client.Status{UFS: []client.UFSMount{{Path: "/s", URI: ufskind.NativeURI}}}
 	e.reportUnderStores(st, []client.UFSTrouble{{Path: "/s", Role: "worker"}}, probed)
 	if f := e.the(t, "under-store /s"); f.State != Problem || !strings.Contains(f.Advice, "fsck /s") {
 		t.Errorf("%+v", f)

@@ -10,6 +10,7 @@ import (
 	"millrace/client"
 	"millrace/internal/errs"
 	"millrace/internal/text"
+	"millrace/internal/ufskind"
 )
 
 // source is how the errors of under-stores were found.
@@ -81,7 +82,7 @@ func (e *checker) reportUnderStores(st *client.Status, failures []client.UFSTrou
 			if t.Role == "worker" && unserved < live {
 				state, advice = Warning, "fix its credentials or its route to the under-store; until then other workers read for it"
 			}
-			if m.URI == nativeURI {
+			if m.URI == ufskind.NativeURI {
 				advice = "let the workers reach the masters and each other; millrace fsck " + text.Printable(m.Path) + " names damaged files"
 			}
 			e.Add(state, check, detail, advice)

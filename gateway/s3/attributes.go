@@ -2,6 +2,7 @@ package s3
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/xml"
 	"errors"
@@ -55,19 +56,13 @@ func (s *Server) describeObject(ctx context.Context, c *call, op s3call.Op, loca
 	if err := s.askAboutObject(ctx, c, op); !errors.Is(err, errNotForwarded) {
 		return err
 	}
-	f, err := s.open(ctx, c)
-	if err != nil {
-		return err
-	}
-	defer f.Close()
-	if err := checkVersion(ctx, f, c.query.Get("versionId")); err != nil {
-		return err
-	}
-	document, err := local(f)
-	if err != nil {
-		return err
-	}
-	return c.document(document)
+	return s.withObject(ctx, c, func(f opened) error {
+		document, err := local(f)
+		if err != nil {
+			return err
+		}
+		return c.document(document)
+	})
 }
 
 // attributes answers GetObjectAttributes.
@@ -75,9 +70,32 @@ func (s *Server) attributes(ctx context.Context, c *call) error {
 	return s.describeObject(ctx, c, s3call.GetAttributes, func(f opened) ([]byte, error) {
 		v, wanted := versionOf(f.Entry()), strings.Join(c.r.Header.Values("X-Amz-Object-Attributes"), ",")
 		fields := []detail{{"ETag", strings.Trim(v.etag, `"`)}, {"StorageClass", standardClass}, numbered("ObjectSize", v.size)}
+		fields = slices.DeleteFunc(fields, func(f detail) bool { return !strings.Contains(wanted, f.name) })
+		var b bytes.Buffer
+		var err error
+		if strings.Contains(wanted, "Checksum") {
+			err = f.writeChecksum(ctx, &b)
+		}
+		if err == nil && strings.Contains(wanted, "ObjectParts") {
+			err = c.writeParts(ctx, &b, f)
+		}
 		c.w.Header().Set("Last-Modified", v.modified.UTC().Format(http.TimeFormat))
-		return result("GetObjectAttributesResponse", slices.DeleteFunc(fields, func(f detail) bool { return !strings.Contains(wanted, f.name) })...), nil
+		return resultWith("GetObjectAttributesResponse", b.Bytes(), fields...), err
 	})
+}
+
+// writeChecksum writes the element Checksum, if the file has one.
+func (f opened) writeChecksum(ctx context.Context, b *bytes.Buffer) error {
+	stored, err := f.metadata(ctx, client.MetadataOptions{})
+	h := http.Header{}
+	for name, value := range stored {
+		h.Set(name, value)
+	}
+	if sum, _ := sumIn(h); sum.text != "" && sum.algorithm != "" {
+		sum.text, _, _ = strings.Cut(sum.text, "-") // S3 leaves the number of parts out here
+		group(b, "Checksum", sum.detail(), detail{"ChecksumType", cmp.Or(h.Get(headerSumType), fullObject)})
+	}
+	return err
 }
 
 // getTagging answers GetObjectTagging.

@@ -44,7 +44,13 @@ type describer interface {
 	Metadata(ctx context.Context, o client.MetadataOptions) (map[string]string, error)
 }
 
+// uploaded is a File that may know how it was uploaded.
+type uploaded interface {
+	S3Upload(ctx context.Context) (client.S3Upload, error)
+}
+
 var (
+	_ uploaded  = sdkFile{}
 	_ Changer   = sdk{}
 	_ forwarder = sdk{}
 	_ describer = sdkFile{}

@@ -140,6 +140,11 @@ func (s *Server) beginCompletion(ctx context.Context, c *call, to namedUpload, n
 	if err != nil {
 		return err
 	}
+	if to.native {
+		if o.S3Upload, o.Headers = describeUpload(parts, commit.sum.algorithm), commit.sum.headers(); o.Headers != nil {
+			o.Headers[strings.ToLower(headerSumType)] = commit.sumType
+		}
+	}
 	s.uploads.complete(u, commit, func(w *client.Writer) {
 		defer w.Abort()
 		e, err := u.commit(w, pieces, o)

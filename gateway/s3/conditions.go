@@ -18,14 +18,14 @@ const (
 // 13.2.2. A failed precondition is an error.
 func checkConditions(h http.Header, v version) (outcome, error) {
 	if match := h.Get("If-Match"); match != "" {
-		if !matches(match, v.etag) {
+		if !v.isIn(match) {
 			return 0, preconditionFailed("If-Match")
 		}
 	} else if t, ok := headerTime(h, "If-Unmodified-Since"); ok && isAfter(v.modified, t) {
 		return 0, preconditionFailed("If-Unmodified-Since")
 	}
 	if match := h.Get("If-None-Match"); match != "" {
-		if matches(match, v.etag) {
+		if v.isIn(match) {
 			return notModified, nil
 		}
 	} else if t, ok := headerTime(h, "If-Modified-Since"); ok && !v.modified.IsZero() && !isAfter(v.modified, t) {
@@ -40,6 +40,11 @@ func preconditionFailed(condition string) error {
 		message: "At least one of the pre-conditions you specified did not hold",
 		details: []detail{{"Condition", condition}},
 	}
+}
+
+// isIn reports whether a list of ETags names the version.
+func (v version) isIn(list string) bool {
+	return matches(list, v.etag) || v.alias != "" && matches(list, v.alias)
 }
 
 // matches reports whether a list of ETags has this one. As with S3, the quotes may be missing.

@@ -16,10 +16,14 @@ import (
 
 // count returns a parameter of the query that is a number.
 func (c *call) count(name string, absent int64) (int64, error) {
-	if c.query.Get(name) == "" {
+	return parseCount(name, c.query.Get, absent)
+}
+
+func parseCount(name string, get func(string) string, absent int64) (int64, error) {
+	if get(name) == "" {
 		return absent, nil
 	}
-	n, err := strconv.ParseUint(c.query.Get(name), 10, 31)
+	n, err := strconv.ParseUint(get(name), 10, 31)
 	if err != nil {
 		return 0, invalid(codeInvalidArg, "Argument "+name+" must be an integer between 0 and 2147483647")
 	}

@@ -30,9 +30,11 @@ func (f opened) metadata(ctx context.Context, o client.MetadataOptions) (map[str
 	return nil, nil //nolint:nilnil // it has none
 }
 
+func (c *call) wantsChecksums() bool { return c.r.Header.Get("X-Amz-Checksum-Mode") == "ENABLED" }
+
 // setMetadata gives the answer the headers of an object. whole says that it is about all its bytes.
 func (c *call) setMetadata(ctx context.Context, f opened, whole bool) error {
-	checksums := whole && c.r.Header.Get("X-Amz-Checksum-Mode") == "ENABLED"
+	checksums := whole && c.wantsChecksums()
 	// SDKs ask for checksums with each GET, and can do without them.
 	all, err := f.metadata(ctx, client.MetadataOptions{Checksums: checksums && c.op == opHeadObject})
 	if err != nil {

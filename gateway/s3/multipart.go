@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"crypto/rand"
-	"encoding/hex"
 	"errors"
 	"fmt"
 	"io"
@@ -173,7 +172,7 @@ func (s *Server) storePart(ctx context.Context, c *call, to namedUpload, p *payl
 	}
 	p.calculate(sumMD5)
 	err = s.transfer(io.NewOffsetWriter(w, extent.Offset), p)
-	stored := storedPart{Extent: extent, etag: `"` + hex.EncodeToString(p.hashes[sumMD5].Sum(nil)) + `"`, sum: p.sum, at: time.Now()}
+	stored := storedPart{Extent: extent, etag: `"` + p.etag() + `"`, sum: p.sum, at: time.Now()}
 	return stored, s.uploads.arrived(u, to.number, stored, err)
 }
 

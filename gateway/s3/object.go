@@ -30,13 +30,20 @@ func (s *Server) object(ctx context.Context, c *call) error {
 			return err
 		}
 	}
-	var err error
+	return s.withObject(ctx, c, func(f opened) error { return s.serve(ctx, c, f) })
+}
+
+// withObject answers with the version that the request names, and starts over if that is replaced too soon.
+func (s *Server) withObject(ctx context.Context, c *call, answer func(opened) error) (err error) {
 	for range openTries {
 		var f opened
 		if f, err = s.open(ctx, c); err != nil {
 			return err
 		}
-		err = errors.Join(s.serve(ctx, c, f), f.Close())
+		if err = checkVersion(ctx, f, c.query.Get("versionId")); err == nil {
+			err = answer(f)
+		}
+		err = errors.Join(err, f.Close())
 		if !errors.Is(err, errs.Stale) || c.status != 0 {
 			return err
 		}
@@ -47,18 +54,21 @@ func (s *Server) object(ctx context.Context, c *call) error {
 // version is what an answer says of an object.
 type version struct {
 	etag     string // with quotes
+	alias    string // the ETag that SDKs and gateways of earlier releases show, if that is another
 	modified time.Time
 	size     int64
 }
 
-// versionOf takes the origin's ETag. Where the under-store has none, the file ID takes its
+// versionOf takes the origin's ETag, or that of a native file's upload. Where the under-store has none, the file ID takes its
 // place, in the form that clients do not take for an MD5 sum.
 func versionOf(e *client.Entry) version {
 	if e.Dir { // as its marker, of which clients expect a time
 		return version{etag: emptyETag, modified: time.Unix(max(e.MTime.Unix(), 0), 0)}
 	}
 	v := version{etag: `"` + e.Tag + `"`, modified: e.MTime, size: e.Size}
-	if !isETag(e.Tag) {
+	if i := e.Inode(); i != nil && i.ETag != "" {
+		v.etag, v.alias = `"`+i.ETag+`"`, v.etag
+	} else if !isETag(e.Tag) {
 		v.etag = `"` + e.FileID.String() + `-1"`
 	}
 	return v
@@ -75,9 +85,6 @@ func isETag(tag string) bool {
 
 // serve answers with an open file.
 func (s *Server) serve(ctx context.Context, c *call, f opened) error {
-	if err := checkVersion(ctx, f, c.query.Get("versionId")); err != nil {
-		return err
-	}
 	v := versionOf(f.Entry())
 	if outcome, err := checkConditions(c.r.Header, v); err != nil {
 		return err
@@ -108,6 +115,9 @@ func (c *call) beginObject(ctx context.Context, f opened, v version, part part) 
 	h["Content-Length"] = []string{strconv.FormatInt(part.length, 10)}
 	if part.of > 0 {
 		h[headerPartsCount] = []string{strconv.Itoa(part.of)}
+	}
+	if c.wantsChecksums() {
+		c.setHeaders(part.sum.headers())
 	}
 	status := http.StatusOK
 	if part.partial {

@@ -40,20 +40,27 @@ func noSuchPart() error {
 	return &apiError{status: http.StatusRequestedRangeNotSatisfiable, code: "InvalidPartNumber", message: "The requested partnumber is not satisfiable"}
 }
 
-// partOfObject returns what a request wants of an object. Where a part of an upload lies is known
-// to the server alone.
+// partOfObject returns what a request wants of an object.
 func (s *Server) partOfObject(ctx context.Context, c *call, f opened, v version) (part, error) {
-	if !c.query.Has("partNumber") || !f.inS3 || !strings.Contains(v.etag, "-") || c.r.Header.Get("Range") != "" || v.size == 0 {
+	if c.query.Get("partNumber") == "" || !strings.Contains(v.etag, "-") || c.r.Header.Get("Range") != "" || f.inS3 && v.size == 0 {
 		return choosePart(c, v)
 	}
 	number, err := partNumber(c)
 	if err != nil {
 		return part{}, err
 	}
-	key := partKey{f.Entry().FileID, number}
-	if p, ok := s.parts.Get(key); ok {
+	if p, ok := s.parts.Get(partKey{f.Entry().FileID, number}); ok {
 		return p, nil
 	}
+	if !f.inS3 {
+		return s.keptPart(ctx, c, f, number)
+	}
+	return s.serversPart(ctx, c, f, number)
+}
+
+// serversPart asks the server where a part lies, and caches that.
+func (s *Server) serversPart(ctx context.Context, c *call, f opened, number int) (part, error) {
+	v := versionOf(f.Entry())
 	reply, err := s.forward(ctx, s3call.Request{Op: s3call.HeadObject, Path: f.Entry().Path, Query: map[string]string{"partNumber": strconv.Itoa(number)}})
 	switch count, _ := strconv.Atoi(reply.Header[headerPartsCount]); {
 	case reply.Status == http.StatusRequestedRangeNotSatisfiable:
@@ -67,7 +74,7 @@ func (s *Server) partOfObject(ctx context.Context, c *call, f opened, v version)
 	default:
 		p, err := rangeOfPart(reply.Header, number, count, v.size)
 		if err == nil {
-			s.parts.Add(key, p)
+			s.parts.Add(partKey{f.Entry().FileID, number}, p)
 		}
 		return p, err
 	}

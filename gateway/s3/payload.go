@@ -109,6 +109,9 @@ func (p *payload) calculate(a checksum) {
 	}
 }
 
+// etag returns the MD5 sum of what was transferred, which must have been calculated.
+func (p *payload) etag() string { return hex.EncodeToString(p.hashes[sumMD5].Sum(nil)) }
+
 // transfer writes at most p.size bytes. It returns nil if these were all, and all digests hold.
 func (s *Server) transfer(to io.Writer, p *payload) error {
 	buf := s.http.Buffer()

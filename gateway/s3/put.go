@@ -83,10 +83,16 @@ func (s *Server) store(ctx context.Context, c *call, at place, p *payload, o cli
 		return version{}, conditionError(err, o)
 	}
 	defer w.Abort()
+	if at.native {
+		p.calculate(sumMD5)
+	}
 	if err := s.transfer(w, p); err != nil {
 		return version{}, err
 	}
 	o.Headers = p.sum.headers() // a trailing checksum is known only now
+	if at.native {
+		o.S3Upload = &client.S3Upload{ETag: p.etag()}
+	}
 	if err := w.CloseAs([]block.Extent{{Length: p.size}}, o); err != nil {
 		return version{}, conditionError(err, o)
 	}
@@ -119,7 +125,7 @@ func (s *Server) writeConditions(ctx context.Context, c *call, at place) (o clie
 	case match != "":
 		o.IfVersion, err = s.matchingTag(ctx, at, c.key, match)
 	case none != "":
-		differs := func(e *client.Entry) bool { return e == nil || !matches(none, versionOf(e).etag) }
+		differs := func(e *client.Entry) bool { return e == nil || !versionOf(e).isIn(none) }
 		var e *client.Entry
 		// With an ETag, which MinIO and Ceph take, the commit is tied to the version that has another.
 		e, err = s.current(ctx, at, func(e *client.Entry) bool { return e == nil && none == "*" })
@@ -147,7 +153,7 @@ func (c *call) conditions() (match, none string, err error) {
 
 // matchingTag returns the SDK's tag of an object, which must have one of the ETags.
 func (s *Server) matchingTag(ctx context.Context, at place, key, etags string) (string, error) {
-	fits := func(e *client.Entry) bool { return e != nil && matches(etags, versionOf(e).etag) }
+	fits := func(e *client.Entry) bool { return e != nil && versionOf(e).isIn(etags) }
 	switch e, err := s.current(ctx, at, fits); {
 	case err != nil:
 		return "", err

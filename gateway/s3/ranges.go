@@ -9,8 +9,9 @@ import (
 // part is the range of an object that is sent.
 type part struct {
 	off, length int64
-	partial     bool // the answer is 206
-	of          int  // how many parts the object was uploaded in, if this is one of them
+	partial     bool     // the answer is 206
+	of          int      // how many parts the object was uploaded in, if this is one of them
+	sum         sumValue // of that part, if it is known
 }
 
 // choosePart returns what a request wants of an object that counts as one part.

@@ -32,6 +32,12 @@ func (all stores) inS3(p string) bool {
 	return m != nil && ufskind.Of(m.URI).S3API
 }
 
+// isNative reports whether p is in a native under-store.
+func (all stores) isNative(p string) bool {
+	m := all.of(p)
+	return m != nil && m.URI == ufskind.NativeURI
+}
+
 // writesBack reports whether p is in an under-store whose changes go into the cluster's tree.
 func (all stores) writesBack(p string) bool {
 	m := all.of(p)

@@ -72,11 +72,12 @@ func (s *Server) dispatchWrite(ctx context.Context, c *call) error {
 
 // place is where a key is in the namespace.
 type place struct {
-	path  string
-	mount uint64 // see binding
-	dir   bool   // the key ends with a slash, and so marks a directory
-	root  bool   // that directory is the bound one
-	inS3  bool
+	path   string
+	mount  uint64 // see binding
+	dir    bool   // the key ends with a slash, and so marks a directory
+	root   bool   // that directory is the bound one
+	inS3   bool
+	native bool // so it keeps the ETags and parts of uploads
 	// writeBack says that changes go into the cluster's tree. It may differ between two requests.
 	writeBack bool
 }
@@ -106,7 +107,7 @@ func (s *Server) placeOf(ctx context.Context, c *call, key string) (place, error
 		return at, err
 	}
 	at.path, err = b.file(name)
-	at.inS3, at.writeBack = b.stores.inS3(at.path), b.stores.writesBack(at.path)
+	at.inS3, at.writeBack, at.native = b.stores.inS3(at.path), b.stores.writesBack(at.path), b.stores.isNative(at.path)
 	return at, err
 }
 

@@ -105,6 +105,9 @@ type Inode struct {
 	HasXattrs bool
 	// ObjectTag is the version tag of the object that it was made of, until its bytes change.
 	ObjectTag string
+	// ETag is that of its upload by an S3 client, until its bytes change. It is a digest of them, so it is
+	// empty for those who may not read the file.
+	ETag string
 }
 
 // Unset names the attributes of an inode that nobody has set, and that its under-store does not

@@ -81,6 +81,8 @@ const (
 	ACLs = "acls"
 	// Provisional has trees show a new file before its first commit, and remove it if none comes.
 	Provisional = "provisional-files"
+	// UploadETags has native files keep the ETag and the parts of their uploads by S3 clients.
+	UploadETags = "upload-etags"
 )
 
 // Feature is something that all members of some kinds must know before it is
@@ -131,6 +133,7 @@ func All() []Feature {
 		{Name: LinkOrigins, Does: "authorizes symbolic links of unknown origin by their targets"},
 		{Name: ACLs, Does: "keeps POSIX ACLs on native and write-back paths", Workers: true},
 		{Name: Provisional, Does: "shows new WebHDFS files before they are closed", Workers: true},
+		{Name: UploadETags, Does: "keeps the ETags and parts of S3 uploads to native paths"},
 	}
 }
 

@@ -7,6 +7,9 @@ package ufskind
 
 import "strings"
 
+// NativeURI is that of every native under-store.
+const NativeURI = "native:"
+
 // Kind is one kind of under-store.
 type Kind struct {
 	Scheme string

@@ -110,6 +110,7 @@ func TestModesByEveryWayIn(t *testing.T) {
 	t.Run("ACLs", s.testACLs)
 	t.Run("jobs", s.testJobs)
 	t.Run("drafts", s.testDrafts)
+	t.Run("ETags", s.testETags)
 	t.Run("inodes", s.testInodes)
 	t.Run("cached entries", s.testCachedEntries)
 	t.Run("plain objects", s.testPlainObjects)
@@ -189,6 +190,19 @@ func (s *modeSite) testDrafts(t *testing.T) {
 			err = s.draft(t, c, top+name, r)
 		}
 		verdict(t, top, false, err)
+	}
+}
+
+// testETags wants the MD5 sum of a private file hidden from those who can see its name.
+func (s *modeSite) testETags(t *testing.T) {
+	const p = "/native/etags/own"
+	s.plant(t, "/native/etags")
+	must.OK(t, s.byS3(t, ann)["put"](p, ""))
+	for uid, want := range map[int]string{ann: "8d777f385d3dfec8815d20f7496026dc", bob: ""} {
+		e, err := s.sdk.Stat(as(t.Context(), uid), p, client.StatOptions{})
+		if must.OK(t, err); e.Inode().ETag != want {
+			t.Errorf("uid %d sees the ETag %q, want %q", uid, e.Inode().ETag, want)
+		}
 	}
 }
 

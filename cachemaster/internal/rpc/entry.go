@@ -21,7 +21,8 @@ func (d *Deps) entry(ctx context.Context, f *namespace.File, withTicket bool) (*
 	return d.checkedEntry(ctx, d.Modes.For(ctx), f, withTicket)
 }
 
-// checkedEntry is the one way of a ticket to a client. A file that modes close to the caller has none.
+// checkedEntry is the one way of a ticket to a client. A file that modes close to the caller has none,
+// and no ETag by which its bytes could be guessed.
 func (d *Deps) checkedEntry(ctx context.Context, c *modes.Checker, f *namespace.File, withTicket bool) (*api.Entry, error) {
 	v, err := c.File(ctx, f)
 	if err != nil {
@@ -34,6 +35,9 @@ func (d *Deps) checkedEntry(ctx context.Context, c *modes.Checker, f *namespace.
 		key = d.Modes.Key(f.Mount)
 	}
 	e, err := d.describe(f, withTicket, key)
+	if i := e.GetAttr().GetInode(); i != nil && v.Denied != nil {
+		i.Etag = ""
+	}
 	if err == nil {
 		e.Restricted = covered && !v.Public && !d.Modes.Off
 	}

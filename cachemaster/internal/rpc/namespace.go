@@ -69,7 +69,11 @@ func (s *namespaceService) Stat(ctx context.Context, r *api.StatRequest) (*api.S
 			return nil, err
 		}
 	}
-	return &api.StatReply{Entry: e, ValidMs: f.Valid.Milliseconds(), AppliedIndex: index}, nil
+	reply := &api.StatReply{Entry: e, ValidMs: f.Valid.Milliseconds(), AppliedIndex: index}
+	if r.GetWithParts() && e.GetAttr().GetInode().GetEtag() != "" {
+		reply.Parts, err = s.Native.Parts(&f)
+	}
+	return reply, err
 }
 
 // fillCached enters into files how much of them is cached. Workers that do

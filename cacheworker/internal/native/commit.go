@@ -108,7 +108,7 @@ func (d *draft) describe(r Request) (*api.TreeCommit, error) {
 	hash.Write([]byte(d.id))
 	c := &api.TreeCommit{
 		Inode: r.GetInode(), Cut: d.cut, Size: d.reach, BaseTag: r.GetTag(), Attr: r.GetCommit().GetAttr(), Headers: r.GetHeaders(),
-		Draft: hash.Sum64(), Repeated: r.GetCommit().GetRepeated() && d.number == 0, Open: r.GetCommit().GetOpen(),
+		Draft: hash.Sum64(), Repeated: r.GetCommit().GetRepeated() && d.number == 0, Open: r.GetCommit().GetOpen(), Upload: r.GetCommit().GetUpload(),
 	}
 	strict := r.GetCommit().GetStrict()
 	if r.GetAppend() {

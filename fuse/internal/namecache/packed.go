@@ -132,7 +132,7 @@ func (x *packed) texts() int {
 	if x.attr != nil {
 		n += attrOverhead + len(x.attr.Link) + len(x.attr.Origin) + len(x.attr.ACL) + len(x.attr.DefaultACL)
 		if x.attr.Inode != nil {
-			n += attrOverhead
+			n += attrOverhead + len(x.attr.Inode.ETag)
 		}
 	}
 	return n
