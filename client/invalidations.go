@@ -35,7 +35,8 @@ type Notice struct {
 	// Direct says that a change by another client waits for this invalidation. Others may also
 	// be about this client's own changes.
 	Direct bool
-	// Rebound says of a direct one that an under-store was bound, unbound or changed at one of the Trees.
+	// Rebound says of a direct one that an under-store at one of the Trees was bound or unbound, or has
+	// got options that change its entries.
 	Rebound bool
 }
 

@@ -51,6 +51,7 @@ type bucket struct {
 type table struct {
 	buckets map[string]*bucket
 	at      time.Time
+	rebound uint64 // that of buckets before it was asked for
 }
 
 // buckets keeps the table.
@@ -58,7 +59,8 @@ type buckets struct {
 	client     Client
 	configured []string
 	now        atomic.Pointer[table]
-	used       atomic.Bool // since the last renewal
+	used       atomic.Bool   // since the last renewal
+	rebound    atomic.Uint64 // counts the changes of the mount table that were announced
 
 	mu     sync.Mutex // held while the masters are asked
 	failed time.Time  // when they last did not answer
@@ -74,11 +76,13 @@ func (b *buckets) current(ctx context.Context) (*table, error) {
 	return b.fresh(ctx)
 }
 
-// fresh returns a table that is at most tableFresh old. Concurrent callers share one call.
+// fresh returns a table that is at most tableFresh old, and has all announced changes.
+// Concurrent callers share one call.
 func (b *buckets) fresh(ctx context.Context) (*table, error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if t := b.now.Load(); t != nil && time.Since(t.at) < tableFresh {
+	rebound := b.rebound.Load()
+	if t := b.now.Load(); t != nil && time.Since(t.at) < tableFresh && t.rebound == rebound {
 		return t, nil
 	}
 	if time.Since(b.failed) < tableFresh {
@@ -92,12 +96,20 @@ func (b *buckets) fresh(ctx context.Context) (*table, error) {
 		return nil, err
 	}
 	t := newTable(mounts, b.configured)
+	t.rebound = rebound
 	b.now.Store(t)
 	return t, nil
 }
 
 // renew refreshes the table while it is in use, until ctx ends.
 func (b *buckets) renew(ctx context.Context) {
+	if c, ok := b.client.(noticer); ok {
+		defer c.OnNotice(func(n client.Notice) {
+			if n.Rebound {
+				b.rebound.Add(1)
+			}
+		})()
+	}
 	tick := time.NewTicker(tableEvery)
 	defer tick.Stop()
 	for {

@@ -39,6 +39,11 @@ type forwarder interface {
 	Forward(ctx context.Context, r client.S3Request) (client.S3Reply, error)
 }
 
+// noticer is a Client that delivers invalidations.
+type noticer interface {
+	OnNotice(f func(client.Notice)) (stop func())
+}
+
 // describer is a File that has the metadata of its object.
 type describer interface {
 	Metadata(ctx context.Context, o client.MetadataOptions) (map[string]string, error)
@@ -52,6 +57,7 @@ type uploaded interface {
 var (
 	_ uploaded  = sdkFile{}
 	_ Changer   = sdk{}
+	_ noticer   = sdk{}
 	_ forwarder = sdk{}
 	_ describer = sdkFile{}
 )

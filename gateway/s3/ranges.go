@@ -55,7 +55,8 @@ func mayTakeRange(condition string, v version) bool {
 	if t, err := http.ParseTime(condition); err == nil {
 		return v.modified.Unix() == t.Unix()
 	}
-	return strings.Trim(condition, `"`) == strings.Trim(v.etag, `"`)
+	etag := `"` + strings.Trim(condition, `"`) + `"`
+	return etag == v.etag || etag == v.alias
 }
 
 // rangeOutcome is what became of a Range header.

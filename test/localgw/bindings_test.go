@@ -8,6 +8,7 @@ import (
 	"slices"
 	"testing"
 
+	"millrace/client"
 	"millrace/internal/must"
 	"millrace/internal/testenv"
 )
@@ -46,9 +47,14 @@ func TestBindingsShowAtOnce(t *testing.T) {
 		}
 		want(top+"/a", "")
 
+		put := s.byS3(t, 0)["put"]
+		must.OK(t, put("/native/f", "")) // the gateway's table is fresh now
 		must.OK(t, failure(s.sdk.AddUFS(t.Context(), top+"/made", "native:", map[string]string{"copies": "1"})))
 		want(top+"/made/f", "")
-		must.OK(t, errors.Join(os.WriteFile(made+"/g", []byte("native"), 0o644), os.Link(made+"/g", made+"/h"))) // only tree nodes have links
+		must.OK(t, errors.Join(put(top+"/made/g", ""), os.Link(made+"/g", made+"/h"))) // only tree nodes have links
+		if e, err := s.sdk.Stat(t.Context(), top+"/made/h", client.StatOptions{}); err != nil || e.Inode().ETag == "" {
+			t.Errorf("the gateway did not know that %s/made is native (%v)", top, err)
+		}
 		must.OK(t, errors.Join(os.Remove(made+"/g"), os.Remove(made+"/h"), s.sdk.RemoveUFS(t.Context(), top+"/made")))
 		want(top+"/made/f", "covered")
 	}

@@ -204,6 +204,15 @@ func (s *modeSite) testETags(t *testing.T) {
 			t.Errorf("uid %d sees the ETag %q, want %q", uid, e.Inode().ETag, want)
 		}
 	}
+	dir, err := s.sdk.Stat(t.Context(), "/native/etags", client.StatOptions{})
+	must.OK(t, err)
+	page, err := s.sdk.Trees().ReadDir(as(t.Context(), bob), dir.Inode().Number, "")
+	must.OK(t, err)
+	for _, e := range page.Entries {
+		if e.Inode().ETag != "" {
+			t.Errorf("Bob's listing has the ETag of %s", e.Path)
+		}
+	}
 }
 
 // testInodes makes the calls of a user's own mount.

@@ -102,6 +102,7 @@ func (s *Service) AddUFS(ctx context.Context, r *api.AddUFSRequest) (*api.AddUFS
 			}
 			m = result.Mount
 		}
+		s.invalidateIfRepeated(ctx, command, p)
 		return &api.AddUFSReply{Mount: convert.Mount(m)}, nil
 	}
 	features := s.featuresOf(c)
@@ -134,6 +135,13 @@ func (s *Service) AddUFS(ctx context.Context, r *api.AddUFSRequest) (*api.AddUFS
 	s.Stores.Adopt(s.Raft.State, *result.Mount, store)
 	s.Invalidate(ctx, p)
 	return &api.AddUFSReply{Mount: convert.Mount(result.Mount), Warnings: append(warnings, ofCopies...)}, nil
+}
+
+// invalidateIfRepeated makes up for a leader that has applied a command, and died before its invalidation.
+func (s *Service) invalidateIfRepeated(ctx context.Context, c fsm.Command, p string) {
+	if _, answered, err := s.Store.Answered(c); answered || err != nil {
+		s.Invalidate(ctx, p)
+	}
 }
 
 // probe opens an under-store that is to be added, and checks that it can be listed. The caller

@@ -90,7 +90,7 @@ func (s *Server) ReadDir(ctx context.Context, r *api.TreeReadDirRequest) (*api.T
 	if err := s.mayUse(ctx, r.GetInode(), access.MayRead|access.MaySearch); err != nil {
 		return nil, err
 	}
-	ctx = access.WithAccount(ctx, nil) // the entries have no tickets
+	ctx = access.WithAccount(ctx, nil) // the entries have no tickets, and no ETags
 	var dir found
 	var children []tree.Inode
 	var keys []string
@@ -104,6 +104,7 @@ func (s *Server) ReadDir(ctx context.Context, r *api.TreeReadDirRequest) (*api.T
 				reply.Cursor = []byte(keys[pageSize-1])
 				break
 			}
+			n.Etag = ""
 			keys, children = append(keys, key), append(children, n)
 		}
 		return nil
