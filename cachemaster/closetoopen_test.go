@@ -49,6 +49,7 @@ func TestWhoHoldsAName(t *testing.T) {
 		t.Error("the writer is to wait for the reader's directory alone")
 	}
 
+	before := c.m.store.State().Notices.Last() // the binding has posted the tree too
 	g.stop(0)
 	g.start(0)
 	_, c = g.leader()
@@ -58,7 +59,7 @@ func TestWhoHoldsAName(t *testing.T) {
 		t.Error("a new leader takes the answers of the last one for dropped")
 	}
 	must.Eventually(t, "the writable tree is posted", func() bool {
-		_, trees := c.m.store.State().Notices.Since(0)
+		_, trees := c.m.store.State().Notices.Since(before)
 		return slices.Contains(trees, "/w")
 	})
 	must.OK(t, reader.Send(&api.FollowRequest{HeardIndex: c.m.store.State().Notices.Last()}))

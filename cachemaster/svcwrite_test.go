@@ -118,10 +118,11 @@ func TestNewLeaderCoversLostNotices(t *testing.T) {
 	}
 	c.mount(t, "/r", "mem://a", nil)
 	c.mount(t, "/w", "file://"+t.TempDir(), writeThrough())
+	before := c.m.store.State().Notices.Last()
 	g.stop(0)
 	c = g.start(0)
 	must.Eventually(t, "the writable tree is posted", func() bool {
-		_, trees := c.m.store.State().Notices.Since(0)
+		_, trees := c.m.store.State().Notices.Since(before)
 		return slices.Equal(trees, []string{"/w"})
 	})
 }
