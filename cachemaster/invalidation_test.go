@@ -126,7 +126,9 @@ func TestSyncInterval(t *testing.T) {
 		wantText(t, err, errs.Invalid, "sync_interval="+bad)
 	}
 	f, _ := c.followNotices(t, "", 0)
-	c.mount(t, "/m", "mem://a", map[string]string{"freshness": "never", "sync_interval": "1s"})
+	c.mount(t, "/m", "mem://a", map[string]string{"freshness": "never"}) // with the interval, it could post the tree after the first sync
+	_, err := c.ufs.SetUFS(t.Context(), &api.SetUFSRequest{Path: []byte("/m"), Options: map[string]string{"sync_interval": "1s"}})
+	must.OK(t, err)
 	f.want(t, "[] [/m]")
 	s.Set("d/g", "1")
 	f.want(t, "[/m/d/g] []")
