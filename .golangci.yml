@@ -418,7 +418,7 @@ linters:
         text: '^(exported|package-comments):'
       # Suites and helpers that are called from tests; a suite's functions
       # are its tests.
-      - path: ^(client/internal/workertest|ufs/ufstest|tier/tiertest|internal/test(env|mode|sum)|test)/
+      - path: ^(client/internal/workertest|fuse/internal/fusetest|ufs/ufstest|tier/tiertest|internal/test(env|mode|sum)|test)/
         linters: [containedctx, contextcheck, cyclop, forbidigo, funlen, gosec, makezero, noctx, thelper]
       # Programs: they start other programs, sleep and print.
       - path: ^bench/

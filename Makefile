@@ -264,7 +264,7 @@ bench-python: build $(TOOLS)/versitygw $(PYTHON_ENV) ## the Python package and b
 		$(GO) test ./test/s3clients -run '^$$' -bench Warm -benchtime 1x -count 3
 
 # The packages with benchmarks, and which of those run together.
-MICRO := ./block ./blockio ./tier ./cacheworker ./cachemaster/blockmap ./client/internal/route ./fuse
+MICRO := ./block ./blockio ./tier ./cacheworker ./cachemaster/blockmap ./client/internal/route ./fuse ./fuse/internal/pathfs
 MICRO_RUN ?= Owners|Ticket|ParseHeader|Read4K|Read1M|OpenRead4K|Hit|Fill|FullReport|Locations|ReadPiece|BenchmarkRead$$
 
 .PHONY: bench-micro

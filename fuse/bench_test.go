@@ -5,7 +5,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"runtime"
 	"strconv"
 	"syscall"
 	"testing"
@@ -14,7 +13,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"millrace/client"
+	"millrace/fuse/internal/kernel"
+	"millrace/fuse/internal/openfile"
 	"millrace/internal/size"
 )
 
@@ -22,17 +22,17 @@ import (
 // length, in µs of CPU, when the file is in the memory of this host. Another
 // process reads, past the kernel's cache.
 func BenchmarkRead(b *testing.B) {
-	for from, spliced := range map[string]span{"pread": {1, 0}, "splice": {0, spliceWorth.to}} {
+	for from, spliced := range map[string]openfile.Span{"pread": {From: 1, To: 0}, "splice": {To: kernel.MaxRead}} {
 		for _, n := range []size.Bytes{4 << 10, 16 << 10, 32 << 10, 64 << 10, 128 << 10, 256 << 10, 512 << 10, 1<<20 - 8192, 1 << 20} {
 			b.Run(fmt.Sprintf("%s/%v", from, n), func(b *testing.B) {
 				c := newFake(time.Hour)
-				c.put("/x", 64<<20, "v1")
+				c.Put("/x", 64<<20, "v1")
 				dir, err := os.MkdirTemp("/dev/shm", "millrace-fuse-") //nolint:usetesting // in memory
 				if err != nil {
 					b.Skip("SKIPPED, NOT TESTED: ", err)
 				}
 				defer os.RemoveAll(dir)
-				c.local = dir
+				c.Local = dir
 				m := startMount(b, c, "", func(m *Mount) { m.spliced, m.log = spliced, slogDiscard() }, copyPath)
 				if err := readDirect(filepath.Join(m.dir, "x"), "4096", "1"); err != nil { // makes the local file
 					b.Fatal(err)
@@ -91,28 +91,4 @@ func readDirect(name, length, times string) error {
 		}
 	}
 	return nil
-}
-
-// heap returns the bytes that live objects take.
-func heap() int64 {
-	runtime.GC()
-	runtime.GC()
-	var m runtime.MemStats
-	runtime.ReadMemStats(&m)
-	return int64(m.HeapAlloc)
-}
-
-// BenchmarkNodeMemory states what a name takes in the table of nodes.
-func BenchmarkNodeMemory(b *testing.B) {
-	const names = 100_000
-	now := time.Now()
-	for b.Loop() {
-		before := heap()
-		t := newTable(&client.Entry{Path: "/", Dir: true})
-		for i := range names {
-			t.refer(entry(fmt.Sprintf("/mnt/dataset/part-00042/image-%08d.jpeg", i), fmt.Sprintf("%032x", i), now), now)
-		}
-		b.ReportMetric(float64(heap()-before)/names, "B/name")
-		runtime.KeepAlive(t)
-	}
 }

@@ -56,20 +56,12 @@ func lockerOf(cfg *Config, c Client) locktable.Cluster {
 	return nil
 }
 
-// passedCounter is a Client that also counts the lengths of files that are passed through.
-type passedCounter interface{ CountPassed(length int64) }
-
 // aheadReader is a Client that reads ahead across files.
 type aheadReader interface {
 	ReadAhead(cached func(dir string) client.Listing) (stop func())
 }
 
 var _ aheadReader = sdk{}
-
-// describer is a File that has the metadata of its object.
-type describer interface {
-	Metadata(ctx context.Context, o client.MetadataOptions) (map[string]string, error)
-}
 
 // File is one version of an open file.
 type File interface {
@@ -184,3 +176,12 @@ func (f sdkFile) Descriptor(ctx context.Context, fill bool) (Descriptor, error) 
 	}
 	return d, nil
 }
+
+// Noticer is a Client that delivers invalidations. With another one, a mount learns of changes
+// only when its cached answers expire.
+type Noticer interface {
+	// OnNotice calls f with each invalidation, one at a time, until stop has returned.
+	OnNotice(f func(client.Notice)) (stop func())
+}
+
+var _ Noticer = sdk{}

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"millrace/fuse/internal/fileattr"
 	"millrace/internal/bounds"
 	"millrace/internal/size"
 )
@@ -292,43 +293,32 @@ func (c *Config) setMode(name, value string) error {
 	return nil
 }
 
-// look is what all nodes of a mount have in common.
-type look struct {
-	uid, gid          uint32
-	fileMode, dirMode uint32 // with the type bits
-	writeBits         uint32 // added to modes that are not set, where writing is possible
-	// Which of them the configuration sets. They hide what an under-store keeps.
-	uidSet, gidSet, fileModeSet, dirModeSet bool
-	writes                                  bool // the mount is not read-only
-	acls                                    bool // the kernel enforces them
-}
-
-func (c *Config) look() (look, error) {
+func (c *Config) look() (fileattr.Look, error) {
 	umask, err := parseMode(c.Umask)
 	if err != nil {
-		return look{}, err
+		return fileattr.Look{}, err
 	}
 	files, dirs := 0o444&^umask, 0o555&^umask
 	if c.FileMode != "" {
 		if files, err = parseMode(c.FileMode); err != nil {
-			return look{}, err
+			return fileattr.Look{}, err
 		}
 	}
 	if c.DirMode != "" {
 		if dirs, err = parseMode(c.DirMode); err != nil {
-			return look{}, err
+			return fileattr.Look{}, err
 		}
 	}
-	l := look{
-		uid: uint32(os.Geteuid()), gid: uint32(os.Getegid()),
-		fileMode: typeFile | files, dirMode: typeDir | dirs, writeBits: 0o222 &^ umask,
-		uidSet: c.UID >= 0, gidSet: c.GID >= 0, fileModeSet: c.FileMode != "", dirModeSet: c.DirMode != "",
+	l := fileattr.Look{
+		UID: uint32(os.Geteuid()), GID: uint32(os.Getegid()),
+		FileMode: fileattr.TypeFile | files, DirMode: fileattr.TypeDir | dirs, WriteBits: 0o222 &^ umask,
+		UIDSet: c.UID >= 0, GIDSet: c.GID >= 0, FileModeSet: c.FileMode != "", DirModeSet: c.DirMode != "",
 	}
 	if c.UID >= 0 {
-		l.uid = uint32(c.UID)
+		l.UID = uint32(c.UID)
 	}
 	if c.GID >= 0 {
-		l.gid = uint32(c.GID)
+		l.GID = uint32(c.GID)
 	}
 	return l, nil
 }

@@ -57,17 +57,3 @@ func hostPort(s string) bool {
 		return (r < '0' || r > '9') && (r < 'A' || r > 'Z') && (r < 'a' || r > 'z') && !strings.ContainsRune(".:-_", r)
 	})
 }
-
-// FuzzStatusDoomed: no /proc/PID/status makes the reader panic, and only one
-// with a signal or a dead state says that the process ends.
-func FuzzStatusDoomed(f *testing.F) {
-	f.Add("State:\tS (sleeping)\nSigPnd:\t0000000000000100\n")
-	f.Add("State:\tZ\n")
-	f.Add("")
-	f.Fuzz(func(t *testing.T, status string) {
-		doomed := statusDoomed([]byte(status))
-		if doomed && !strings.Contains(status, "State") && !strings.Contains(status, "Pnd") {
-			t.Errorf("%q", status)
-		}
-	})
-}

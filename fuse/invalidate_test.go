@@ -41,7 +41,7 @@ func (c *noticing) Stat(ctx context.Context, p string, o client.StatOptions) (*c
 func (c *noticing) wantCurrent(t *testing.T, m *mounted, paths ...string) {
 	t.Helper()
 	for _, p := range paths {
-		want := c.bytesOf(p)
+		want := c.BytesOf(p)
 		if info, err := os.Stat(m.dir + p); err != nil || info.Size() != int64(len(want)) {
 			t.Errorf("stat %s: %v, %v; want %d bytes", p, info, err, len(want))
 		}
@@ -88,7 +88,7 @@ func TestNoticesReachTheKernel(t *testing.T) {
 				c := &noticing{fakeClient: newFake(time.Hour)}
 				files := []string{"/d/idle", "/d/open", "/d/gone", "/d/same", "/e/last", "/turns"}
 				for _, p := range files {
-					c.put(p, 5000, "1")
+					c.Put(p, 5000, "1")
 				}
 				m := start(t, c, "", func(cfg *Config) { cfg.NoOpen = noOpen })
 				m.wantNames(t, "/d", "gone", "idle", "open", "same")
@@ -101,11 +101,11 @@ func TestNoticesReachTheKernel(t *testing.T) {
 				}
 
 				for _, p := range []string{"/d/gone", "/e/last", "/e", "/turns"} {
-					c.remove(p)
+					c.Remove(p)
 				}
-				c.put("/d/idle", 5000, "2")
+				c.Put("/d/idle", 5000, "2")
 				for _, p := range []string{"/d/open", "/d/new/f", "/turns/f"} {
-					c.put(p, 3000, "2")
+					c.Put(p, 3000, "2")
 				}
 				c.tell(notice)
 
@@ -120,7 +120,7 @@ func TestNoticesReachTheKernel(t *testing.T) {
 						t.Errorf("%s has lost its name: %q, %v", f.Name(), name, err)
 					}
 				}
-				c.put("/e/back", 10, "1")
+				c.Put("/e/back", 10, "1")
 				c.tell(client.Notice{Paths: []string{"/e/back"}})
 				c.wantCurrent(t, m, "/e/back")
 			})
@@ -131,10 +131,10 @@ func TestNoticesReachTheKernel(t *testing.T) {
 func TestNoticeOvertakesAnAnswer(t *testing.T) {
 	for _, p := range []string{"/there", "/missing"} {
 		c := &noticing{fakeClient: newFake(time.Hour)}
-		c.put("/there", 10, "1")
+		c.Put("/there", 10, "1")
 		m := start(t, c, "")
 		change := func() {
-			c.put(p, 20, "2")
+			c.Put(p, 20, "2")
 			c.tell(client.Notice{Paths: []string{p}})
 		}
 		c.answered.Store(&change)
@@ -161,11 +161,11 @@ func (c growing) List(ctx context.Context, p string, o client.ListOptions) iter.
 
 func TestListingEndsBeforeItsEntries(t *testing.T) {
 	c := growing{newFake(time.Hour)}
-	c.put("/d/a", 1, "1")
+	c.Put("/d/a", 1, "1")
 	m := start(t, c, "")
 	m.wantNames(t, "/d", "a")
-	c.put("/d/b", 1, "1")
+	c.Put("/d/b", 1, "1")
 	m.wantNames(t, "/d", "a", "b")
-	c.fail(errs.Unavailable)
+	c.Fail(errs.Unavailable)
 	m.wantNames(t, "/d", "a", "b")
 }

@@ -16,6 +16,7 @@ import (
 	gofuse "github.com/hanwen/go-fuse/v2/fuse"
 
 	"millrace/client"
+	"millrace/fuse/internal/kernel"
 	"millrace/internal/errs"
 	"millrace/internal/must"
 )
@@ -39,35 +40,35 @@ func (*waitingChanger) OpenWriter(context.Context, string, client.WriteOptions) 
 }
 
 func (c *waitingChanger) symlink(p, to string) {
-	c.put(p, int64(len(to)), to)
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.entries[p].Attr = &client.Attr{Mode: 0o777, Link: to}
+	c.Put(p, int64(len(to)), to)
+	c.Mu.Lock()
+	defer c.Mu.Unlock()
+	c.Entries[p].Attr = &client.Attr{Mode: 0o777, Link: to}
 }
 
 // lockedKernel drops no name before release, as if all directories were locked.
 type lockedKernel struct {
-	backer
+	kernel.Server
 
 	release <-chan struct{}
 }
 
 func (k lockedKernel) EntryNotify(parent uint64, name string) gofuse.Status {
 	<-k.release
-	return k.backer.EntryNotify(parent, name)
+	return k.Server.EntryNotify(parent, name)
 }
 
 func TestOpensSeeInvalidationsWhileNamesCannotBeDropped(t *testing.T) {
 	c := &waitingChanger{noticing: &noticing{fakeClient: newFake(time.Hour)}, begun: make(chan struct{}), release: make(chan struct{})}
 	for _, p := range []string{"/d/idle", "/d/open", "/d/gone", "/busy/f"} {
-		c.put(p, 5000, "1")
+		c.Put(p, 5000, "1")
 	}
 	c.symlink("/d/link", "idle")
 	for _, dir := range []string{"/", "/d", "/busy"} {
-		c.entries[dir].Writable = true
+		c.Entries[dir].Writable = true
 	}
 	m := startMount(t, c, "", func(m *Mount) {
-		m.backer = func(s *gofuse.Server) backer { return lockedKernel{s, c.release} }
+		m.backer = func(s *gofuse.Server) kernel.Server { return lockedKernel{s, c.release} }
 	})
 	c.wantCurrent(t, m, "/d/idle", "/d/gone")
 	m.wantMissing(t, "/d/new")
@@ -80,9 +81,9 @@ func TestOpensSeeInvalidationsWhileNamesCannotBeDropped(t *testing.T) {
 	defer close(c.release)
 	<-c.begun
 
-	c.remove("/d/gone")
-	c.put("/d/idle", 3000, "2")
-	c.put("/d/new", 3000, "2")
+	c.fakeClient.Remove("/d/gone")
+	c.Put("/d/idle", 3000, "2")
+	c.Put("/d/new", 3000, "2")
 	c.symlink("/d/link", "new")
 	c.tell(client.Notice{Paths: []string{"/d/gone", "/d/idle", "/d/new", "/d/link"}})
 	c.wantCurrent(t, m, "/d/idle", "/d/new")
@@ -96,9 +97,9 @@ func TestOpensSeeInvalidationsWhileNamesCannotBeDropped(t *testing.T) {
 	runtime.LockOSThread() // each open of this thread is sent back once
 	defer runtime.UnlockOSThread()
 	for version := 2; version < 5; version++ {
-		c.put("/d/open", 5000, fmt.Sprint(version))
+		c.Put("/d/open", 5000, fmt.Sprint(version))
 		c.tell(client.Notice{Paths: []string{"/d/open"}})
-		if got, err := io.ReadAll(m.holdOpen(t, "/d/open")); !bytes.Equal(got, c.bytesOf("/d/open")) {
+		if got, err := io.ReadAll(m.holdOpen(t, "/d/open")); !bytes.Equal(got, c.BytesOf("/d/open")) {
 			t.Errorf("an open beside a reader does not get version %d: %v", version, err)
 		}
 	}

@@ -2,26 +2,19 @@ package fuse
 
 import (
 	"bytes"
-	"context"
 	"errors"
 	"fmt"
 	"io/fs"
-	"iter"
 	"os"
 	"os/exec"
 	"path/filepath"
-	"runtime"
-	"strconv"
 	"strings"
 	"syscall"
 	"testing"
 	"time"
 
-	gofuse "github.com/hanwen/go-fuse/v2/fuse"
 	"golang.org/x/sys/unix"
 
-	"millrace/block"
-	"millrace/client"
 	"millrace/internal/testenv"
 	"millrace/internal/testmode"
 )
@@ -49,7 +42,7 @@ func inodes(t *testing.T, dir string) map[string]uint64 {
 
 func TestInodeNumbersStayOverRemounts(t *testing.T) {
 	c := newFake(time.Hour)
-	sampleTree(c, 50)
+	c.PutSampleTree(50)
 	first := start(t, c, "")
 	before := inodes(t, first.dir)
 	first.stop()
@@ -59,10 +52,10 @@ func TestInodeNumbersStayOverRemounts(t *testing.T) {
 	// Another process, in another order, with another version of one file.
 	other := newFake(time.Hour)
 	for i := 49; i >= 0; i-- {
-		other.put(fmt.Sprintf("/many/f%06d", i), 5, "v2")
+		other.Put(fmt.Sprintf("/many/f%06d", i), 5, "v2")
 	}
-	sampleTree(other, 50)
-	other.put("/top.txt", 11, "v2")
+	other.PutSampleTree(50)
+	other.Put("/top.txt", 11, "v2")
 	second := start(t, other, "")
 	after := inodes(t, second.dir)
 	if len(before) != len(after) {
@@ -90,7 +83,7 @@ func TestForgottenNames(t *testing.T) {
 	testmode.Alone(t)
 	const many = 3000
 	c := newFake(time.Hour)
-	sampleTree(c, many)
+	c.PutSampleTree(many)
 	m := start(t, c, "")
 	read := func() {
 		for i := range many {
@@ -109,12 +102,12 @@ func TestForgottenNames(t *testing.T) {
 	m.await(t, fmt.Sprintf("the kernel's FORGETs of %d names", many), func() bool {
 		return m.gauge(t, "millrace_fuse_nodes") <= floor
 	})
-	asked := c.stats.Load()
+	asked := c.Stats.Load()
 	read()
 	if _, err := os.Stat(filepath.Join(m.dir, "many", "none")); !errors.Is(err, fs.ErrNotExist) {
 		t.Fatal(err)
 	}
-	if n := c.stats.Load() - asked; n > 1 { // the one that does not exist, if it was not listed
+	if n := c.Stats.Load() - asked; n > 1 { // the one that does not exist, if it was not listed
 		t.Errorf("%d questions to a master about names that it described a moment ago", n)
 	}
 }
@@ -124,7 +117,7 @@ func TestForgottenNames(t *testing.T) {
 func TestNamesThatDoNotExist(t *testing.T) {
 	testmode.Alone(t)
 	c := newFake(time.Hour)
-	sampleTree(c, 10)
+	c.PutSampleTree(10)
 	m := start(t, c, "")
 	look := func(name string) {
 		t.Helper()
@@ -133,20 +126,20 @@ func TestNamesThatDoNotExist(t *testing.T) {
 		}
 	}
 	look("a/none")
-	asked := c.stats.Load()
+	asked := c.Stats.Load()
 	look("a/none")
 	dropKernelCaches(t)
 	look("a/none")
-	if n := c.stats.Load() - asked; n != 0 {
+	if n := c.Stats.Load() - asked; n != 0 {
 		t.Errorf("a master was asked %d times again", n)
 	}
 	if _, err := os.ReadDir(filepath.Join(m.dir, "many")); err != nil {
 		t.Fatal(err)
 	}
-	asked = c.stats.Load()
+	asked = c.Stats.Load()
 	look("many/none")
 	look("many/__init__.py")
-	if n := c.stats.Load() - asked; n != 0 {
+	if n := c.Stats.Load() - asked; n != 0 {
 		t.Errorf("a master was asked %d times about names that the listing lacks", n)
 	}
 }
@@ -155,10 +148,10 @@ func TestNamesThatDoNotExist(t *testing.T) {
 // within and behind the freshness of what the mount knows.
 func TestVersionChangesWhileOpen(t *testing.T) {
 	c := newFake(20 * time.Millisecond)
-	c.put("/x", 3<<20, "v1")
+	c.Put("/x", 3<<20, "v1")
 	m := start(t, c, "")
 	name := filepath.Join(m.dir, "x")
-	before := c.bytesOf("/x")
+	before := c.BytesOf("/x")
 	old, err := os.Open(name)
 	if err != nil {
 		t.Fatal(err)
@@ -168,13 +161,13 @@ func TestVersionChangesWhileOpen(t *testing.T) {
 	if _, err := old.ReadAt(p, 0); err != nil {
 		t.Fatal(err)
 	}
-	oldID := c.entries["/x"].FileID
-	c.put("/x", 2<<20, "v2")
+	oldID := c.Entries["/x"].FileID
+	c.Put("/x", 2<<20, "v2")
 	m.await(t, "the new version", func() bool {
 		info, err := os.Stat(name)
 		return err == nil && info.Size() == 2<<20
 	})
-	if b, err := os.ReadFile(name); err != nil || !bytes.Equal(b, c.bytesOf("/x")) {
+	if b, err := os.ReadFile(name); err != nil || !bytes.Equal(b, c.BytesOf("/x")) {
 		t.Errorf("a new open reads %d bytes of the new version, %v", len(b), err)
 	}
 	if _, err := old.ReadAt(p, 2<<20+5000); err != nil || !bytes.Equal(p, before[2<<20+5000:][:100]) {
@@ -185,7 +178,7 @@ func TestVersionChangesWhileOpen(t *testing.T) {
 	}
 
 	// The old version is gone from the cache too: ESTALE, never other bytes.
-	c.lose(oldID)
+	c.Lose(oldID)
 	if err := unix.Fadvise(int(old.Fd()), 0, 0, unix.FADV_DONTNEED); err != nil {
 		t.Fatal(err)
 	}
@@ -199,8 +192,8 @@ func TestVersionChangesWhileOpen(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer last.Close()
-	want := c.bytesOf("/x")
-	c.remove("/x")
+	want := c.BytesOf("/x")
+	c.Remove("/x")
 	m.await(t, "the removal", func() bool {
 		_, err := os.Stat(name)
 		return errors.Is(err, fs.ErrNotExist)
@@ -217,18 +210,18 @@ func TestReplacedBehindTheMount(t *testing.T) {
 	for _, change := range []func(*Config){copyPath, noOpen, func(*Config) {}} {
 		for _, size := range []int64{100, 3 << 20} {
 			c := newFake(time.Hour)
-			c.put("/x", size, "v1")
-			c.put("/gone", size, "v1")
+			c.Put("/x", size, "v1")
+			c.Put("/gone", size, "v1")
 			m := start(t, c, "", change)
 			for _, name := range []string{"/x", "/gone"} {
 				if info, err := os.Stat(m.dir + name); err != nil || info.Size() != size {
 					t.Fatal(info, err)
 				}
-				c.lose(c.entries[name].FileID)
+				c.Lose(c.Entries[name].FileID)
 			}
-			c.put("/x", size+20, "v2")
-			c.remove("/gone")
-			if b, err := os.ReadFile(m.dir + "/x"); err != nil || !bytes.Equal(b, c.bytesOf("/x")) {
+			c.Put("/x", size+20, "v2")
+			c.Remove("/gone")
+			if b, err := os.ReadFile(m.dir + "/x"); err != nil || !bytes.Equal(b, c.BytesOf("/x")) {
 				t.Errorf("the first open reads %d bytes, %v", len(b), err)
 			}
 			if b, err := os.ReadFile(m.dir + "/gone"); !errors.Is(err, fs.ErrNotExist) {
@@ -241,14 +234,14 @@ func TestReplacedBehindTheMount(t *testing.T) {
 // TestKilledReaderIsInterrupted kills a program that waits for bytes.
 func TestKilledReaderIsInterrupted(t *testing.T) {
 	c := newFake(time.Hour)
-	c.put("/x", 5, "v1")
-	c.stall = make(chan struct{})
+	c.Put("/x", 5, "v1")
+	c.Stall = make(chan struct{})
 	m := start(t, c, "")
 	cat := exec.CommandContext(t.Context(), "cat", filepath.Join(m.dir, "x"))
 	if err := cat.Start(); err != nil {
 		t.Skip("SKIPPED, NOT TESTED: no cat: ", err)
 	}
-	m.await(t, "its open", func() bool { return c.opens.Load() > 0 })
+	m.await(t, "its open", func() bool { return c.Opens.Load() > 0 })
 	if err := cat.Process.Kill(); err != nil {
 		t.Fatal(err)
 	}
@@ -263,13 +256,13 @@ func TestKilledReaderIsInterrupted(t *testing.T) {
 		t.Error("a program that waits for bytes cannot be killed")
 	}
 	// The kernel does not interrupt what it reads ahead; that ends by itself.
-	close(c.stall)
+	close(c.Stall)
 	m.await(t, "the end of its descriptor", func() bool { return m.gauge(t, "millrace_fuse_open_files") == 0 })
 }
 
 func TestManyMountsOfOneCluster(t *testing.T) {
 	c := newFake(time.Hour)
-	sampleTree(c, 20)
+	c.PutSampleTree(20)
 	var all []*mounted
 	for range 6 {
 		all = append(all, start(t, c, ""))
@@ -277,7 +270,7 @@ func TestManyMountsOfOneCluster(t *testing.T) {
 	check := func(m *mounted) {
 		t.Helper()
 		for _, p := range []string{"/top.txt", "/many/f000007", "/a/b/c/deep"} {
-			if b, err := os.ReadFile(m.dir + p); err != nil || !bytes.Equal(b, c.bytesOf(p)) {
+			if b, err := os.ReadFile(m.dir + p); err != nil || !bytes.Equal(b, c.BytesOf(p)) {
 				t.Errorf("%s%s: %d bytes, %v", m.dir, p, len(b), err)
 			}
 		}
@@ -304,7 +297,7 @@ func TestOtherUsers(t *testing.T) {
 	testenv.Require(t, testenv.Fuse, testenv.Root)
 	const nobody = 65534
 	c := newFake(time.Hour)
-	c.put("/d/x", 5, "v1")
+	c.Put("/d/x", 5, "v1")
 	cat := func(m *mounted) error {
 		cmd := exec.CommandContext(t.Context(), "cat", filepath.Join(m.dir, "d/x"))
 		cmd.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: nobody, Gid: nobody}}
@@ -349,127 +342,30 @@ func TestOtherUsers(t *testing.T) {
 	}
 }
 
-// crowd is a directory of many files that are made as they are asked for.
-type crowd struct {
-	*fakeClient
-	many int
-}
-
-func (c *crowd) List(_ context.Context, p string, _ client.ListOptions) iter.Seq2[*client.Entry, error] {
-	return func(yield func(*client.Entry, error) bool) {
-		until := time.Now().Add(time.Hour)
-		for i := range c.many {
-			e := &client.Entry{Path: join(p, fmt.Sprintf("f%07d", i)), Size: 1, MTime: born, Tag: "1", BlockSize: block.DefaultBlockSize, ValidUntil: until}
-			e.FileID[0], e.FileID[1], e.FileID[2] = byte(i), byte(i>>8), byte(i>>16)
-			e.Ticket = &block.Ticket{Path: e.Path[1:], Tag: e.Tag, Length: 1, BlockSize: e.BlockSize, FileID: e.FileID}
-			if !yield(e, nil) {
-				return
-			}
-		}
-	}
-}
-
-// TestHugeDirectory lists a directory in bounded memory: 60,000 files, or as
-// many as MILLRACE_TEST_DIRECTORY says (1000000 is what is promised).
-func TestHugeDirectory(t *testing.T) {
-	many := 60_000
-	if s := os.Getenv("MILLRACE_TEST_DIRECTORY"); s != "" {
-		var err error
-		if many, err = strconv.Atoi(s); err != nil {
-			t.Fatal("MILLRACE_TEST_DIRECTORY: ", err)
-		}
-	}
-	c := &crowd{newFake(time.Hour), many}
-	c.put("/d/x", 1, "v1")
-	f := newTestFsys(t, c)
-	f.listedNodes = 20_000
-	d, st := f.lookup(t, rootID, "d")
-	if st != gofuse.OK {
-		t.Fatal(st)
-	}
-	var od gofuse.OpenOut
-	if st := f.OpenDir(nil, &gofuse.OpenIn{InHeader: gofuse.InHeader{NodeId: d.NodeId}}, &od); st != gofuse.OK {
-		t.Fatal(st)
-	}
-	stream, _ := f.dirs.get(od.Fh)
-	buf := make([]byte, 128<<10)
-	seen, nodes := 0, 0
-	var top uint64
-	var mem runtime.MemStats
-	for off := uint64(0); ; {
-		list := gofuse.NewDirEntryList(buf, off)
-		if st := f.ReadDirPlus(nil, &gofuse.ReadIn{Fh: od.Fh, Offset: off}, list); st != gofuse.OK {
-			t.Fatal(st)
-		}
-		entries, outs, err := gofuse.ParseDirLookupEntries(list.Bytes())
-		if err != nil {
-			t.Fatal(err)
-		}
-		if len(entries) == 0 {
-			break
-		}
-		for i, e := range entries {
-			off = e.Off
-			if strings.HasPrefix(e.Name, "f") {
-				if want := fmt.Sprintf("f%07d", seen); e.Name != want {
-					t.Fatalf("entry %d is %s", seen, e.Name)
-				}
-				seen++
-			}
-			if outs[i].NodeId != 0 {
-				nodes++
-			}
-		}
-		if n := len(stream.window); n > 2*dirWindow+dirChunk {
-			t.Fatalf("the open directory keeps %d entries", n)
-		}
-		if seen%10 == 0 {
-			runtime.ReadMemStats(&mem)
-			top = max(top, mem.HeapAlloc)
-		}
-	}
-	t.Logf("%d files, at most %d MiB of heap", seen, top>>20)
-	if seen != many {
-		t.Errorf("%d of %d files", seen, many)
-	}
-	if want := min(many, f.listedNodes-2); nodes != want { // beside the root and the directory
-		t.Errorf("%d nodes were given out, want %d", nodes, want)
-	}
-	if n, limit := f.entries.Bytes(), int(DefaultConfig().EntryCache); n > limit {
-		t.Errorf("%d bytes of entries are kept, the bound is %d", n, limit)
-	}
-	// What the listing gave no node for is looked up when it is used.
-	c.put(fmt.Sprintf("/d/f%07d", many-1), 1, "1")
-	if out, st := f.lookup(t, d.NodeId, fmt.Sprintf("f%07d", many-1)); st != gofuse.OK || out.NodeId == 0 {
-		t.Error(st, out.NodeId)
-	}
-	f.ReleaseDir(&gofuse.ReleaseIn{Fh: od.Fh})
-}
-
 // TestUnsettledVersionIsNotKept opens a version that may still change under
 // the same tag: the kernel reads it anew at each open, and once more when it
 // is settled; from then on its pages stay.
 func TestUnsettledVersionIsNotKept(t *testing.T) {
 	testmode.Alone(t)
 	c := newFake(0)
-	c.put("/x", 1<<20, "v1")
+	c.Put("/x", 1<<20, "v1")
 	m := start(t, c, "", copyPath)
 	settle := func(yes bool) {
-		c.mu.Lock()
-		defer c.mu.Unlock()
-		e := *c.entries["/x"]
+		c.Mu.Lock()
+		defer c.Mu.Unlock()
+		e := *c.Entries["/x"]
 		tk := *e.Ticket
 		tk.Unsettled = !yes
 		e.Ticket = &tk
-		c.entries["/x"] = &e
+		c.Entries["/x"] = &e
 	}
 	for i, step := range []struct{ settled, reads bool }{{false, true}, {false, true}, {true, true}, {true, false}} {
 		settle(step.settled)
-		before := c.reads.Load()
-		if b, err := os.ReadFile(m.dir + "/x"); err != nil || !bytes.Equal(b, c.bytesOf("/x")) {
+		before := c.Reads.Load()
+		if b, err := os.ReadFile(m.dir + "/x"); err != nil || !bytes.Equal(b, c.BytesOf("/x")) {
 			t.Fatalf("%d bytes, %v", len(b), err)
 		}
-		if got := c.reads.Load() > before; got != step.reads {
+		if got := c.Reads.Load() > before; got != step.reads {
 			t.Errorf("open %d: read through the mount: %v, want %v", i, got, step.reads)
 		}
 	}

@@ -59,7 +59,7 @@ func helper(mode, name string) error {
 		return hashLater(name)
 	case "mount": // serve a mount until killed
 		c := newFake(time.Hour)
-		sampleTree(c, 10)
+		c.PutSampleTree(10)
 		m, err := New(DefaultConfig(), name, "/", c, slog.New(slog.DiscardHandler), nil)
 		if err != nil {
 			return err

@@ -19,37 +19,30 @@ import (
 	"golang.org/x/sys/unix"
 
 	"millrace/client"
-	"millrace/fuse/internal/locktable"
+	"millrace/fuse/internal/dispatch"
+	"millrace/fuse/internal/fileattr"
+	"millrace/fuse/internal/kernel"
+	"millrace/fuse/internal/openfile"
 	"millrace/fuse/internal/optrace"
 	"millrace/internal/errs"
 	"millrace/internal/mountinfo"
-	"millrace/internal/nspath"
 	"millrace/internal/tracing"
 )
-
-// maxRequest bounds one read of the kernel, in bytes. Linux has twice as much
-// at most, but that does not fit into a pipe with its header, and is copied for
-// half as much CPU time again than two halves are spliced for; reads through
-// the client cost the same either way.
-const maxRequest = 512 << 10
-
-// maxWrite bounds one write of the kernel, in bytes.
-const maxWrite = 1 << 20
 
 // Mount is one mount of a path of the namespace on a directory of this host.
 type Mount struct {
 	cfg    Config
 	point  string
 	root   string
-	look   look
+	look   fileattr.Look
 	client Client
 	log    *slog.Logger
 	reg    prometheus.Registerer
 	tracer *tracing.Tracer
 
-	device    string // of the kernel's FUSE
-	spliced   span
-	backer    func(*gofuse.Server) backer
+	device    string        // of the kernel's FUSE
+	spliced   openfile.Span // zero for the default
+	backer    func(*gofuse.Server) kernel.Server
 	ready     chan struct{}
 	readyOnce sync.Once
 }
@@ -69,7 +62,7 @@ func New(cfg Config, mountPoint, root string, c Client, log *slog.Logger, reg pr
 	}
 	return &Mount{
 		cfg: cfg, point: mountPoint, root: root, look: l, client: c,
-		log: log, reg: reg, device: "/dev/fuse", spliced: spliceWorth, backer: backerOf, ready: make(chan struct{}),
+		log: log, reg: reg, device: "/dev/fuse", backer: backerOf, ready: make(chan struct{}),
 	}, nil
 }
 
@@ -110,62 +103,33 @@ func (m *Mount) run(ctx context.Context) error {
 	case !root.Dir:
 		return errs.E(errs.NotDir, "stat", m.root, nil)
 	}
-	showsWritable := sync.OnceValues(func() (bool, error) { return m.showsWritable(ctx, root) })
-	changer, err := m.changer(showsWritable)
-	if err != nil {
-		return err
-	}
-	locks := m.forwardedLocks(changer != nil, showsWritable)
-	m.look.acls = m.hasACLs(root, changer != nil, showsWritable)
 
 	// Requests live as long as the mount, which is a little longer than ctx.
 	serving, stop := context.WithCancel(context.WithoutCancel(ctx))
 	defer stop()
-	req := newRequests(serving)
-	counts := newMetrics()
-	fs := newFsys(&m.cfg, m.look, root, m.client, req, counts, m.log)
-	fs.spliced, fs.backer = m.spliced, m.backer
-	answers, pathOf := m.layers(fs, changer, root), fs.table.pathOf
-	if fs.trees != nil {
-		pathOf = fs.trees.pathOf
+	fs, err := m.assemble(ctx, serving, root)
+	if err != nil {
+		return err
 	}
-	if m.look.acls {
-		answers = &aclFS{answers, fs}
-	}
-	if locks != 0 {
-		answers = &lockFS{answers, fs}
-	}
-	counts.watch(fs)
-	observed := optrace.New(answers, pathOf, &req.spans, m.tracer)
-	counts.all = append(counts.all, observed.Collectors()...)
+	observed := optrace.New(dispatch.New(fs.State, fs.kinds), fs.kinds.PathOf, &fs.Req.Spans, m.tracer)
 	defer observed.Serve(serving, m.log)()
-	unregister, err := counts.register(m.reg)
+	unregister, err := register(m.reg, slices.Concat(fs.Files.Collectors(), fs.gauges(), observed.Collectors()))
 	if err != nil {
 		return err
 	}
 	defer unregister()
 
 	defer makeReadersRoom()()
-	server, err := m.mount(ctx, observed, point, changer != nil, locks)
+	server, err := m.mount(ctx, observed, point, m.look.Writes, fs.forwarded)
 	if err != nil {
 		return err
 	}
-	defer fs.dentries.follow(serving, m.client)()
+	fs.start(kernel.Conn{Server: m.backer(server), Capabilities: server.KernelSettings().Flags64()}, m.cfg.Passthrough != PassthroughOff && !m.cfg.NoOpen)
+	if c, ok := m.client.(Noticer); ok {
+		defer fs.paths.FollowInvalidations(c.OnNotice)()
+	}
 	if c, ok := m.client.(aheadReader); ok {
-		defer c.ReadAhead(fs.entries.Listing)()
-	}
-	req.workers.Go(req.run)
-	req.workers.Go(func() { fs.pass.run(serving) })
-	if locks != 0 {
-		req.background(fs.locks.Run)
-	}
-	if fs.unopened != nil {
-		req.workers.Go(func() { fs.runUnopened(serving) })
-	}
-	if fs.trees != nil {
-		req.background(fs.trees.run)
-		req.background(fs.trees.cutOff)
-		req.background(fs.trees.answers.run)
+		defer c.ReadAhead(fs.Entries.Listing)()
 	}
 	served := make(chan struct{})
 	go func() {
@@ -179,7 +143,7 @@ func (m *Mount) run(ctx context.Context) error {
 	m.tune(ctx, entry)
 	m.readyOnce.Do(func() { close(m.ready) })
 	m.log.LogAttrs(ctx, slog.LevelInfo, "mounted", slog.String("path", m.root), slog.String("mount_point", point),
-		slog.Bool("writable", changer != nil))
+		slog.Bool("writable", m.look.Writes))
 
 	select {
 	case <-served:
@@ -190,99 +154,9 @@ func (m *Mount) run(ctx context.Context) error {
 	}
 	stop()
 	<-served
-	answers.end()
-	req.workers.Wait()
+	fs.end(ctx)
 	m.log.LogAttrs(ctx, slog.LevelInfo, "unmounted", slog.String("mount_point", point))
 	return nil
-}
-
-// layers puts in front of fs what changes under-stores, unless changer is nil, and what serves trees.
-func (m *Mount) layers(fs *fsys, changer Changer, root *client.Entry) fileSystem {
-	var paths fileSystem = fs
-	var w *writable
-	if changer != nil {
-		w = newWritable(fs, changer)
-		paths = w
-	}
-	c, ok := m.client.(treeClient)
-	if !ok || m.cfg.NoOpen {
-		return paths
-	}
-	if fs.trees = newTreeFS(paths, fs, c.Trees(), root); w == nil {
-		return fs.trees
-	}
-	return &backFS{fs.trees, w, fs.trees}
-}
-
-// fileSystem answers the kernel: fsys, and in front of it writable, treeFS, backFS, aclFS and lockFS.
-type fileSystem interface {
-	gofuse.RawFileSystem
-	joinLocks(o *openFile) (*locktable.File, error)
-	moveToNewest(o *openFile, flock bool) gofuse.Status
-	setACL(in *gofuse.InHeader, c client.AttrChange) gofuse.Status
-	end()
-}
-
-// changer returns what the mount writes with; nil if it is to be read-only.
-func (m *Mount) changer(showsWritable func() (bool, error)) (Changer, error) {
-	c, ok := m.client.(Changer)
-	switch {
-	case !ok || m.cfg.Write == WriteOff || m.cfg.NoOpen:
-		return nil, nil
-	case m.cfg.Write == WriteOn:
-		return c, nil
-	}
-	if writable, err := showsWritable(); !writable {
-		return nil, err
-	}
-	return c, nil
-}
-
-// showsWritable reports whether the mount has an under-store that can be written.
-func (m *Mount) showsWritable(ctx context.Context, root *client.Entry) (bool, error) {
-	c, ok := m.client.(Changer)
-	if !ok || root.Writable {
-		return ok, nil
-	}
-	stores, err := c.ListUFS(ctx)
-	return slices.ContainsFunc(stores, func(s client.UFSMount) bool {
-		return (s.Options["write"] == "through" || s.Options["write"] == "back") && (nspath.Within(s.Path, m.root) || nspath.Within(m.root, s.Path))
-	}), err
-}
-
-// hasACLs reports whether the kernel is to enforce them. It then asks for that of each file, so a mount
-// of read-only buckets goes without.
-func (m *Mount) hasACLs(root *client.Entry, writes bool, showsWritable func() (bool, error)) bool {
-	switch _, ok := m.client.(Changer); {
-	case !ok || m.cfg.NoACL || m.look.fileModeSet || m.look.dirModeSet:
-		return false
-	case writes || root.Inode() != nil:
-		return true
-	default:
-		writable, err := showsWritable()
-		return writable || err != nil
-	}
-}
-
-// forwardedLocks returns the kinds of locks that the kernel is to ask the mount for, as capabilities.
-// It keeps the others itself, by node. That does for files that nobody writes, and within one mount
-// for fcntl(2): an exclusive lock of that kind needs a descriptor that writes, and those share a node.
-func (m *Mount) forwardedLocks(writes bool, showsWritable func() (bool, error)) uint64 {
-	shared := lockerOf(&m.cfg, m.client) != nil
-	if _, ok := m.client.(Changer); shared && !writes && ok {
-		if shared = false; m.cfg.Write == WriteOff {
-			writable, err := showsWritable()
-			shared = writable || err != nil
-		}
-	}
-	switch {
-	case shared:
-		return gofuse.CAP_FLOCK_LOCKS | gofuse.CAP_POSIX_LOCKS
-	case writes:
-		return gofuse.CAP_FLOCK_LOCKS
-	default:
-		return 0
-	}
 }
 
 // prepare makes sure that the mount point can be mounted on, and returns its
@@ -334,9 +208,9 @@ func (m *Mount) mount(ctx context.Context, fs gofuse.RawFileSystem, point string
 		Name:                 fsSubtype,
 		FsName:               sourceOf(m.cfg.Masters, m.root),
 		MaxBackground:        m.cfg.MaxBackground,
-		MaxWrite:             maxRequest,
+		MaxWrite:             kernel.MaxRead,
 		MaxReadAhead:         int(m.cfg.ReadAhead),
-		IgnoreSecurityLabels: !m.look.acls,
+		IgnoreSecurityLabels: !m.look.ACLs,
 		// Without the second, NFS could export the mount, until the kernel forgets
 		// the first name: what it keeps of a file is a node ID.
 		ExtraCapabilities: gofuse.CAP_DIRECT_IO_ALLOW_MMAP | gofuse.CAP_NO_EXPORT_SUPPORT | locks,
@@ -344,13 +218,13 @@ func (m *Mount) mount(ctx context.Context, fs gofuse.RawFileSystem, point string
 		DirectMountFlags:  unix.MS_NOSUID | unix.MS_NODEV,
 		Logger:            slog.NewLogLogger(m.log.Handler(), slog.LevelWarn),
 	}
-	if m.look.acls {
+	if m.look.ACLs {
 		options.ExtraCapabilities |= gofuse.CAP_POSIX_ACL | gofuse.CAP_DONT_MASK | gofuse.CAP_SETXATTR_EXT
 	}
 	switch {
 	case writes:
-		options.MaxWrite = maxWrite
-		options.Options = append(options.Options, "max_read="+strconv.Itoa(maxRequest))
+		options.MaxWrite = kernel.MaxWrite
+		options.Options = append(options.Options, "max_read="+strconv.Itoa(kernel.MaxRead))
 		options.ExtraCapabilities |= gofuse.CAP_ATOMIC_O_TRUNC // or O_TRUNC would look like truncate(2), which commits
 	case root:
 		options.DirectMountFlags |= unix.MS_RDONLY
@@ -483,3 +357,5 @@ func (m *Mount) await(ctx context.Context, served <-chan struct{}) error {
 		return errs.E(errs.Busy, "", "", errors.New("unmounted, but programs keep files open, or another mount namespace has a copy of the mount; they are cut off when this process ends"))
 	}
 }
+
+func backerOf(s *gofuse.Server) kernel.Server { return s }

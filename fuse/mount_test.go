@@ -22,6 +22,9 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"millrace/fuse/internal/fileattr"
+	"millrace/fuse/internal/fusetest"
+	"millrace/fuse/internal/opendir"
 	"millrace/internal/errs"
 	"millrace/internal/mountinfo"
 	"millrace/internal/testenv"
@@ -30,7 +33,7 @@ import (
 
 func TestWalk(t *testing.T) {
 	c := newFake(time.Hour)
-	sampleTree(c, 20)
+	c.PutSampleTree(20)
 	m := start(t, c, "")
 	var got []string
 	err := filepath.WalkDir(m.dir, func(p string, d fs.DirEntry, err error) error {
@@ -42,11 +45,11 @@ func TestWalk(t *testing.T) {
 		if err != nil {
 			return err
 		}
-		e := c.entries[name]
-		if e == nil || e.Dir != info.IsDir() || !e.Dir && (info.Size() != e.Size || !info.ModTime().Equal(born) || info.Mode() != 0o444) {
+		e := c.Entries[name]
+		if e == nil || e.Dir != info.IsDir() || !e.Dir && (info.Size() != e.Size || !info.ModTime().Equal(fusetest.Born()) || info.Mode() != 0o444) {
 			t.Errorf("%q: %+v %v", name, e, info)
 		}
-		if st := info.Sys().(*syscall.Stat_t); name != "/" && st.Ino != inode(e) {
+		if st := info.Sys().(*syscall.Stat_t); name != "/" && st.Ino != fileattr.DerivedNumber(e) {
 			t.Errorf("%q: inode %d", name, st.Ino)
 		}
 		got = append(got, name)
@@ -55,12 +58,12 @@ func TestWalk(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if len(got) != len(c.entries) {
-		t.Errorf("%d names, want %d", len(got), len(c.entries))
+	if len(got) != len(c.Entries) {
+		t.Errorf("%d names, want %d", len(got), len(c.Entries))
 	}
 	for _, name := range []string{"top.txt", "empty", "a/b/c/deep"} {
 		b, err := os.ReadFile(filepath.Join(m.dir, name))
-		if err != nil || !bytes.Equal(b, c.bytesOf("/"+name)) {
+		if err != nil || !bytes.Equal(b, c.BytesOf("/"+name)) {
 			t.Errorf("%s: %d bytes, %v", name, len(b), err)
 		}
 	}
@@ -79,15 +82,15 @@ func TestFind(t *testing.T) {
 		t.Skip("SKIPPED, NOT TESTED: no find")
 	}
 	c := newFake(time.Hour)
-	sampleTree(c, 5000)
+	c.PutSampleTree(5000)
 	m := start(t, c, "")
-	asked := c.stats.Load()
+	asked := c.Stats.Load()
 	out, err := exec.CommandContext(t.Context(), find, m.dir, "-type", "f", "-printf", "%s\n").Output()
 	if err != nil {
 		t.Fatal(err)
 	}
 	files := 0
-	for _, e := range c.entries {
+	for _, e := range c.Entries {
 		if !e.Dir {
 			files++
 		}
@@ -95,7 +98,7 @@ func TestFind(t *testing.T) {
 	if got := bytes.Count(out, []byte("\n")); got != files {
 		t.Errorf("find sees %d files, there are %d", got, files)
 	}
-	if n := c.stats.Load() - asked; n != 0 {
+	if n := c.Stats.Load() - asked; n != 0 {
 		t.Errorf("%d files were looked up one by one", n)
 	}
 }
@@ -103,7 +106,7 @@ func TestFind(t *testing.T) {
 func TestBigDirectory(t *testing.T) {
 	const many = 50_000
 	c := newFake(time.Hour)
-	sampleTree(c, many)
+	c.PutSampleTree(many)
 	m := start(t, c, "")
 	f, err := os.Open(filepath.Join(m.dir, "many"))
 	if err != nil {
@@ -119,7 +122,7 @@ func TestBigDirectory(t *testing.T) {
 		t.Fatalf("%d different names", len(names))
 	}
 	// Again from the start, and again after more files came.
-	c.put("/many/zzz", 1, "v1")
+	c.Put("/many/zzz", 1, "v1")
 	if _, err := f.Seek(0, 0); err != nil {
 		t.Fatal(err)
 	}
@@ -129,7 +132,7 @@ func TestBigDirectory(t *testing.T) {
 	random := testmode.Rand(t)
 	for range 20 {
 		name := fmt.Sprintf("f%06d", random.IntN(many))
-		if info, err := os.Stat(filepath.Join(m.dir, "many", name)); err != nil || info.Size() != c.entries["/many/"+name].Size {
+		if info, err := os.Stat(filepath.Join(m.dir, "many", name)); err != nil || info.Size() != c.Entries["/many/"+name].Size {
 			t.Error(name, info, err)
 		}
 	}
@@ -163,9 +166,9 @@ func getdents(t *testing.T, fd int, size int) []dirent {
 }
 
 func TestSeekdir(t *testing.T) {
-	const many = 3 * dirWindow
+	const many = 3 * opendir.WindowSize
 	c := newFake(time.Hour)
-	sampleTree(c, many)
+	c.PutSampleTree(many)
 	m := start(t, c, "")
 	fd, err := unix.Open(filepath.Join(m.dir, "many"), unix.O_RDONLY|unix.O_DIRECTORY, 0)
 	if err != nil {
@@ -197,9 +200,9 @@ func TestSeekdir(t *testing.T) {
 func TestRandomReads(t *testing.T) {
 	const length = 20<<20 + 12345
 	c := newFake(time.Hour)
-	c.put("/big", length, "v1")
+	c.Put("/big", length, "v1")
 	m := start(t, c, "")
-	want := c.bytesOf("/big")
+	want := c.BytesOf("/big")
 	f, err := os.Open(filepath.Join(m.dir, "big"))
 	if err != nil {
 		t.Fatal(err)
@@ -229,7 +232,7 @@ func TestRandomReads(t *testing.T) {
 
 func TestWritesAreRefusedByTheKernel(t *testing.T) {
 	c := newFake(time.Hour)
-	sampleTree(c, 1)
+	c.PutSampleTree(1)
 	m := start(t, c, "")
 	p := func(name string) string { return filepath.Join(m.dir, name) }
 	f, err := os.Open(p("top.txt"))
@@ -299,7 +302,7 @@ func TestWritesAreRefusedByTheKernel(t *testing.T) {
 
 func TestXattrs(t *testing.T) {
 	c := newFake(time.Hour)
-	sampleTree(c, 1)
+	c.PutSampleTree(1)
 	m := start(t, c, "")
 	name := filepath.Join(m.dir, "a/b/c/deep")
 	get := func(name, attr string) string {
@@ -312,7 +315,7 @@ func TestXattrs(t *testing.T) {
 	}
 	none := syscall.ENODATA.Error()
 	for attr, want := range map[string]string{
-		XattrPath: "/a/b/c/deep", XattrFileID: c.entries["/a/b/c/deep"].FileID.String(), XattrVersion: "v1",
+		XattrPath: "/a/b/c/deep", XattrFileID: c.Entries["/a/b/c/deep"].FileID.String(), XattrVersion: "v1",
 		XattrCachedBytes: "150000", XattrWorkers: "w1,w2",
 		"user.other": none, "user.millrace.none": none, "security.capability": none, "trusted.x": none,
 	} {
@@ -365,10 +368,10 @@ func TestXattrs(t *testing.T) {
 // kernel looks again, and the program sees nothing but new bytes.
 func TestNewVersionIsSeenByTheNextOpen(t *testing.T) {
 	c := newFake(time.Hour)
-	c.put("/x", 100_000, "v1")
+	c.Put("/x", 100_000, "v1")
 	m := start(t, c, "")
 	name := filepath.Join(m.dir, "x")
-	before := c.bytesOf("/x")
+	before := c.BytesOf("/x")
 	old, err := os.Open(name)
 	if err != nil {
 		t.Fatal(err)
@@ -378,8 +381,8 @@ func TestNewVersionIsSeenByTheNextOpen(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	oldID := c.entries["/x"].FileID
-	c.put("/x", 120_000, "v2")
+	oldID := c.Entries["/x"].FileID
+	c.Put("/x", 120_000, "v2")
 
 	// Within its freshness the old version is given; a question to the master
 	// shows that there is another.
@@ -390,7 +393,7 @@ func TestNewVersionIsSeenByTheNextOpen(t *testing.T) {
 		t.Fatal(err)
 	}
 	b, err := os.ReadFile(name)
-	if err != nil || !bytes.Equal(b, c.bytesOf("/x")) {
+	if err != nil || !bytes.Equal(b, c.BytesOf("/x")) {
 		t.Fatal(len(b), err)
 	}
 	p := make([]byte, len(before))
@@ -402,7 +405,7 @@ func TestNewVersionIsSeenByTheNextOpen(t *testing.T) {
 		t.Error(now, err)
 	}
 	// Bytes that are gone are ESTALE, never those of the new version.
-	c.lose(oldID)
+	c.Lose(oldID)
 	if err := unix.Fadvise(int(old.Fd()), 0, 0, unix.FADV_DONTNEED); err != nil {
 		t.Fatal(err)
 	}
@@ -413,12 +416,12 @@ func TestNewVersionIsSeenByTheNextOpen(t *testing.T) {
 
 func TestFreshnessAlways(t *testing.T) {
 	c := newFake(0)
-	c.put("/x", 1000, "v0")
+	c.Put("/x", 1000, "v0")
 	m := start(t, c, "")
 	name := filepath.Join(m.dir, "x")
 	for i := range 50 {
-		c.put("/x", 1000+int64(i), fmt.Sprint("v", i))
-		if b, err := os.ReadFile(name); err != nil || !bytes.Equal(b, c.bytesOf("/x")) {
+		c.Put("/x", 1000+int64(i), fmt.Sprint("v", i))
+		if b, err := os.ReadFile(name); err != nil || !bytes.Equal(b, c.BytesOf("/x")) {
 			t.Fatal(i, len(b), err)
 		}
 	}
@@ -426,35 +429,35 @@ func TestFreshnessAlways(t *testing.T) {
 
 func TestSmallFilesAfterListingNeedNoMaster(t *testing.T) {
 	c := newFake(time.Hour)
-	sampleTree(c, 300)
+	c.PutSampleTree(300)
 	m := start(t, c, "")
 	names, err := os.ReadDir(filepath.Join(m.dir, "many"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	asked := c.stats.Load()
+	asked := c.Stats.Load()
 	for _, n := range names {
 		p := "/many/" + n.Name()
-		if b, err := os.ReadFile(m.dir + p); err != nil || !bytes.Equal(b, c.bytesOf(p)) {
+		if b, err := os.ReadFile(m.dir + p); err != nil || !bytes.Equal(b, c.BytesOf(p)) {
 			t.Fatal(p, err)
 		}
 	}
-	if n := c.stats.Load() - asked; n != 0 {
+	if n := c.Stats.Load() - asked; n != 0 {
 		t.Errorf("%d questions to a master", n)
 	}
-	if c.opens.Load() != int64(len(names)) {
-		t.Errorf("%d opens counted, %d made", c.opens.Load(), len(names))
+	if c.Opens.Load() != int64(len(names)) {
+		t.Errorf("%d opens counted, %d made", c.Opens.Load(), len(names))
 	}
 }
 
 func TestErrorsReachThePrograms(t *testing.T) {
 	c := newFake(0)
-	c.put("/x", 10, "v1")
+	c.Put("/x", 10, "v1")
 	m := start(t, c, "")
 	for kind, want := range map[errs.Kind]error{
 		errs.Unavailable: unix.EIO, errs.Permission: unix.EACCES, errs.NotFound: unix.ENOENT,
 	} {
-		c.fail(errs.E(kind, "stat", "", nil))
+		c.Fail(errs.E(kind, "stat", "", nil))
 		if _, err := os.ReadFile(filepath.Join(m.dir, "x")); !errors.Is(err, want) {
 			t.Errorf("%v: %v", kind, err)
 		}
@@ -462,7 +465,7 @@ func TestErrorsReachThePrograms(t *testing.T) {
 			t.Errorf("list, %v: %v", kind, err)
 		}
 	}
-	c.fail(nil)
+	c.Fail(nil)
 	if _, err := os.ReadFile(filepath.Join(m.dir, "x")); err != nil {
 		t.Error(err)
 	}
@@ -480,7 +483,7 @@ func isMounted(t *testing.T, dir string) bool {
 
 func TestUnmountAtTheEnd(t *testing.T) {
 	c := newFake(time.Hour)
-	sampleTree(c, 5)
+	c.PutSampleTree(5)
 	m := start(t, c, "")
 	if !isMounted(t, m.dir) {
 		t.Fatal("not mounted")
@@ -497,23 +500,23 @@ func TestUnmountAtTheEnd(t *testing.T) {
 
 func TestUnmountCutsOffWhoeverHoldsOn(t *testing.T) {
 	c := newFake(time.Hour)
-	c.put("/x", 5<<20, "v1")
-	c.put("/slow", 5<<20, "v1")
+	c.Put("/x", 5<<20, "v1")
+	c.Put("/slow", 5<<20, "v1")
 	m := start(t, c, "", func(c *Config) { c.UnmountTimeout = 0 })
 	f, err := os.Open(filepath.Join(m.dir, "x"))
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer f.Close()
-	c.mu.Lock()
-	c.stall = make(chan struct{}) // never ends
-	c.mu.Unlock()
+	c.Mu.Lock()
+	c.Stall = make(chan struct{}) // never ends
+	c.Mu.Unlock()
 	hung := make(chan error, 1)
 	go func() {
 		_, err := os.ReadFile(filepath.Join(m.dir, "slow"))
 		hung <- err
 	}()
-	for c.opens.Load() < 2 {
+	for c.Opens.Load() < 2 {
 		time.Sleep(time.Millisecond)
 	}
 	m.stop()
@@ -532,7 +535,7 @@ func TestUnmountCutsOffWhoeverHoldsOn(t *testing.T) {
 // a copy of every mount, does not keep a mount from its end.
 func TestUnmountInOtherNamespaces(t *testing.T) {
 	c := newFake(time.Hour)
-	c.put("/x", 10, "v1")
+	c.Put("/x", 10, "v1")
 	m := start(t, c, "", func(c *Config) { c.UnmountTimeout = 0 })
 	other := exec.CommandContext(t.Context(), "cat")
 	other.SysProcAttr = &syscall.SysProcAttr{Unshareflags: syscall.CLONE_NEWNS}
@@ -561,7 +564,7 @@ func TestUnmountInOtherNamespaces(t *testing.T) {
 
 func TestUnmountCommand(t *testing.T) {
 	c := newFake(time.Hour)
-	sampleTree(c, 5)
+	c.PutSampleTree(5)
 	m := start(t, c, "")
 	hold := helperCmd(t, "hold", filepath.Join(m.dir, "top.txt"))
 	in, err := hold.StdinPipe()
@@ -607,7 +610,7 @@ func TestUnmountCommand(t *testing.T) {
 
 func TestUnmountLazily(t *testing.T) {
 	c := newFake(time.Hour)
-	c.put("/x", 5<<20, "v1")
+	c.Put("/x", 5<<20, "v1")
 	m := start(t, c, "")
 	f, err := os.Open(filepath.Join(m.dir, "x"))
 	if err != nil {
@@ -617,7 +620,7 @@ func TestUnmountLazily(t *testing.T) {
 		t.Fatal(err)
 	}
 	p := make([]byte, 1000)
-	if _, err := f.ReadAt(p, 4<<20); err != nil || !bytes.Equal(p, c.bytesOf("/x")[4<<20:][:1000]) {
+	if _, err := f.ReadAt(p, 4<<20); err != nil || !bytes.Equal(p, c.BytesOf("/x")[4<<20:][:1000]) {
 		t.Error("an open file must go on:", err)
 	}
 	f.Close()
@@ -642,7 +645,7 @@ func TestDeadMountIsCleared(t *testing.T) {
 		t.Fatal(line, err)
 	}
 	c := newFake(time.Hour)
-	sampleTree(c, 10)
+	c.PutSampleTree(10)
 	second, err := New(DefaultConfig(), dir, "/", c, slogDiscard(), nil)
 	if err != nil {
 		t.Fatal(err)
@@ -659,7 +662,7 @@ func TestDeadMountIsCleared(t *testing.T) {
 		t.Fatalf("the mount is not dead: %v", err)
 	}
 	m := start(t, c, dir)
-	if b, err := os.ReadFile(filepath.Join(dir, "top.txt")); err != nil || !bytes.Equal(b, c.bytesOf("/top.txt")) {
+	if b, err := os.ReadFile(filepath.Join(dir, "top.txt")); err != nil || !bytes.Equal(b, c.BytesOf("/top.txt")) {
 		t.Error(err)
 	}
 	m.stop()
@@ -676,7 +679,7 @@ func TestMountPointsThatCannotBe(t *testing.T) {
 		t.Fatal(err)
 	}
 	c := newFake(time.Hour)
-	c.put("/x", 1, "v1")
+	c.Put("/x", 1, "v1")
 	run := func(dir, root string) error {
 		m, err := New(DefaultConfig(), dir, root, c, slogDiscard(), nil)
 		if err != nil {
@@ -709,7 +712,7 @@ func TestMountPointsThatCannotBe(t *testing.T) {
 
 func TestOwnersAndModes(t *testing.T) {
 	c := newFake(time.Hour)
-	c.put("/d/x", 1, "v1")
+	c.Put("/d/x", 1, "v1")
 	m := start(t, c, "", func(c *Config) { c.UID, c.GID, c.Umask, c.AllowOther = 12, 34, "0027", true })
 	for name, mode := range map[string]fs.FileMode{"d": fs.ModeDir | 0o550, "d/x": 0o440, "": fs.ModeDir | 0o550} {
 		info, err := os.Stat(filepath.Join(m.dir, name))

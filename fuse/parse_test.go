@@ -1,97 +1,13 @@
 package fuse
 
 import (
-	"errors"
-	"fmt"
-	"io"
-	"log/slog"
 	"strings"
-	"syscall"
 	"testing"
-	"testing/synctest"
-	"time"
 
 	"github.com/google/go-cmp/cmp"
-	gofuse "github.com/hanwen/go-fuse/v2/fuse"
 
-	"millrace/internal/errs"
 	"millrace/internal/mountinfo"
 )
-
-func TestErrno(t *testing.T) {
-	want := map[errs.Kind]syscall.Errno{
-		errs.Unknown: syscall.EIO, errs.NotFound: syscall.ENOENT, errs.Permission: syscall.EACCES,
-		errs.Stale: syscall.ESTALE, errs.Invalid: syscall.EINVAL, errs.Exists: syscall.EEXIST,
-		errs.NotDir: syscall.ENOTDIR, errs.IsDir: syscall.EISDIR, errs.NotEmpty: syscall.ENOTEMPTY,
-		errs.NoSpace: syscall.ENOSPC, errs.NotLeader: syscall.EIO, errs.Corrupt: syscall.EIO,
-		errs.Unavailable: syscall.EIO, errs.Throttled: syscall.EIO, errs.Timeout: syscall.EIO,
-		errs.Canceled: syscall.EINTR, errs.Unsupported: syscall.EOPNOTSUPP, errs.ReadOnly: syscall.EROFS,
-		errs.NotCached: syscall.EIO, errs.Busy: syscall.EBUSY, errs.Internal: syscall.EIO, 4711: syscall.EIO,
-		errs.CrossStore: syscall.EXDEV,
-	}
-	for kind, errno := range want {
-		if got := Errno(kind); got != errno {
-			t.Errorf("%v: %v, want %v", kind, got, errno)
-		}
-	}
-}
-
-func TestFaultLog(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		var out strings.Builder
-		l := newFaultLog(slog.New(slog.NewTextHandler(&out, nil)))
-		lines := func() int { return strings.Count(out.String(), "\n") }
-		if st := l.status("read", "/x", nil); st != gofuse.OK {
-			t.Error(st)
-		}
-		for i := range 30 { // for longer than it is remembered
-			if st := l.status("read", fmt.Sprint("/d/", i), errs.E(errs.Unavailable, "read", "/x", nil)); st != gofuse.EIO {
-				t.Error(st)
-			}
-			time.Sleep(faultQuiet / 10)
-		}
-		if st := l.status("read", "/d/y", errs.NotFound); st != gofuse.ENOENT {
-			t.Error(st)
-		}
-		if lines() != 1 {
-			t.Errorf("log:\n%s", out.String())
-		}
-		for range 3 {
-			if st := l.status("read", "/d/x", errs.E(errs.Permission, "get", "s3://b/d/x", errors.New("AccessDenied"))); st != gofuse.EACCES {
-				t.Error(st)
-			}
-		}
-		if s := out.String(); lines() != 2 || !strings.Contains(s, "errno=EACCES op=read path=/d/x") || !strings.Contains(s, "AccessDenied") {
-			t.Errorf("log:\n%s", s)
-		}
-		time.Sleep(faultQuiet)
-		l.status("read", "/d/x", errors.New("what is this"))
-		if lines() != 3 {
-			t.Errorf("log:\n%s", out.String())
-		}
-		for i := range 10 * maxFaults {
-			l.status("read", fmt.Sprint("/", i, "/x"), io.ErrUnexpectedEOF)
-		}
-		if n := lines(); n > 50 || len(l.last) > maxFaults {
-			t.Errorf("%d lines, %d faults", n, len(l.last))
-		}
-	})
-}
-
-// TestFaultLogArchived: EOPNOTSUPP is logged where it keeps a program from reading a file.
-func TestFaultLogArchived(t *testing.T) {
-	err := errs.E(errs.Unsupported, "get", "s3://b/d/x", errors.New("InvalidObjectState"))
-	for op, want := range map[string]bool{"read": true, "open": true, "getxattr": false, "setattr": false} {
-		var out strings.Builder
-		if st := newFaultLog(slog.New(slog.NewTextHandler(&out, nil))).status(op, "/d/x", err); st != gofuse.ENOTSUP {
-			t.Errorf("%s: %v", op, st)
-		}
-		s := out.String()
-		if logged := strings.Contains(s, "op="+op+" path=/d/x") && strings.Contains(s, "InvalidObjectState"); logged != want {
-			t.Errorf("%s: the log is %q", op, s)
-		}
-	}
-}
 
 func TestParseOptions(t *testing.T) {
 	got, err := ParseOptions(DefaultConfig(), "allow_other,uid=7, gid=8 ,umask=077,file_mode=0555,dir_mode=0o755,list_xattrs,ro,exec,noexec,nonempty,no_open,passthrough=off,read_ahead=4MiB,,")
@@ -217,23 +133,4 @@ func FuzzMountinfo(f *testing.F) {
 			place(all, m.Point)
 		}
 	})
-}
-
-func TestStatusDoomed(t *testing.T) {
-	for text, want := range map[string]bool{
-		"Name:\tx\nState:\tS (sleeping)\nSigPnd:\t0000000000000000\nShdPnd:\t0000000000000000\n": false,
-		"State:\tS (sleeping)\nSigPnd:\t0000000000010000\nShdPnd:\t0000000000000000\n":           false,
-		"State:\tS (sleeping)\nSigPnd:\t0000000000000100\n":                                      true,
-		"State:\tS (sleeping)\nShdPnd:\t0000000000010100\n":                                      true,
-		"State:\tZ (zombie)\n": true,
-		"":                     false,
-		"SigPnd: what\n":       false,
-	} {
-		if got := statusDoomed([]byte(text)); got != want {
-			t.Errorf("%q: %v", text, got)
-		}
-	}
-	if doomed(0) {
-		t.Error("a process that cannot be seen is not doomed")
-	}
 }

@@ -15,18 +15,11 @@ import (
 	gofuse "github.com/hanwen/go-fuse/v2/fuse"
 	"golang.org/x/sys/unix"
 
+	"millrace/fuse/internal/fusetest"
+	"millrace/fuse/internal/kernel"
 	"millrace/fuse/internal/packtime"
 	"millrace/internal/testmode"
 )
-
-// changedAt gives a path of the fake a time.
-func (f *fakeClient) changedAt(p string, t time.Time) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	e := *f.entries[p]
-	e.MTime = t
-	f.entries[p] = &e
-}
 
 // TestTimes: programs see the times of the under-store to the nanosecond, in 1970 and
 // before it too. What has none has the same one on every host and after every mount.
@@ -44,16 +37,16 @@ func TestTimes(t *testing.T) {
 	for name, at := range want {
 		switch name {
 		case "", "none":
-			c.put("/none/x", 1, "v1")
+			c.Put("/none/x", 1, "v1")
 		case "d":
-			c.put("/d/x", 1, "v1")
-			c.changedAt("/d", at)
+			c.Put("/d/x", 1, "v1")
+			c.ChangedAt("/d", at)
 		case "older":
-			c.put("/older", 1, "v1")
-			c.changedAt("/older", time.Date(1500, 1, 1, 0, 0, 0, 0, time.UTC))
+			c.Put("/older", 1, "v1")
+			c.ChangedAt("/older", time.Date(1500, 1, 1, 0, 0, 0, 0, time.UTC))
 		default:
-			c.put("/"+name, 1, "v1")
-			c.changedAt("/"+name, at)
+			c.Put("/"+name, 1, "v1")
+			c.ChangedAt("/"+name, at)
 		}
 	}
 	for range 2 {
@@ -75,24 +68,24 @@ func TestTimes(t *testing.T) {
 // to who works in it.
 func TestDirectoryTimeMovesOn(t *testing.T) {
 	c := newFake(20 * time.Millisecond)
-	c.put("/d/x", 1, "v1")
-	c.changedAt("/d", born)
+	c.Put("/d/x", 1, "v1")
+	c.ChangedAt("/d", fusetest.Born())
 	m := start(t, c, "")
 	dir := open(t, filepath.Join(m.dir, "d"))
-	later := born.Add(time.Hour)
+	later := fusetest.Born().Add(time.Hour)
 	for _, stat := range []func() (fs.FileInfo, error){dir.Stat, func() (fs.FileInfo, error) { return os.Stat(dir.Name()) }} {
-		if info, err := stat(); err != nil || !info.ModTime().Equal(born) {
+		if info, err := stat(); err != nil || !info.ModTime().Equal(fusetest.Born()) {
 			t.Fatal(info, err)
 		}
-		c.changedAt("/d", later)
+		c.ChangedAt("/d", later)
 		m.await(t, "the new time", func() bool {
 			info, err := stat()
 			return err == nil && info.ModTime().Equal(later)
 		})
-		c.changedAt("/d", born)
+		c.ChangedAt("/d", fusetest.Born())
 		m.await(t, "the old time", func() bool {
 			info, err := os.Stat(dir.Name())
-			return err == nil && info.ModTime().Equal(born)
+			return err == nil && info.ModTime().Equal(fusetest.Born())
 		})
 	}
 }
@@ -119,8 +112,8 @@ func TestModes(t *testing.T) {
 		t.Fatal(err)
 	}
 	c := localFake(t)
-	c.put("/d/sh", int64(len(program)), "v1")
-	if err := os.WriteFile(filepath.Join(c.local, c.entries["/d/sh"].FileID.String()), program, 0o600); err != nil {
+	c.Put("/d/sh", int64(len(program)), "v1")
+	if err := os.WriteFile(filepath.Join(c.Local, c.Entries["/d/sh"].FileID.String()), program, 0o600); err != nil {
 		t.Fatal(err)
 	}
 	for options, want := range map[string]struct {
@@ -165,7 +158,7 @@ func TestDF(t *testing.T) {
 	c := newFake(time.Hour)
 	m := start(t, c, "")
 	for _, capacity := range []int64{0, 3 << 30} { // before a master told of workers, and after
-		c.capacity.Store(capacity)
+		c.Capacity.Store(capacity)
 		var st unix.Statfs_t
 		if err := unix.Statfs(m.dir, &st); err != nil {
 			t.Fatal(err)
@@ -186,8 +179,8 @@ func TestFollowersSeeReplacements(t *testing.T) {
 	testmode.Alone(t)
 	for _, change := range []func(*Config){func(*Config) {}, copyPath, func(c *Config) { c.NoOpen = true }} {
 		c := localFake(t)
-		c.valid = 20 * time.Millisecond
-		c.put("/log", 100, "v1")
+		c.Valid = 20 * time.Millisecond
+		c.Put("/log", 100, "v1")
 		m := start(t, c, "", change)
 		name := filepath.Join(m.dir, "log")
 		f := open(t, name)
@@ -204,7 +197,7 @@ func TestFollowersSeeReplacements(t *testing.T) {
 				t.Fatal("one version is two files: ", err)
 			}
 		}
-		c.put("/log", 200, "v2")
+		c.Put("/log", 200, "v2")
 		m.await(t, "the new version", func() bool {
 			info, err := os.Stat(name)
 			return err == nil && info.Size() == 200
@@ -227,10 +220,10 @@ func TestFollowersSeeReplacements(t *testing.T) {
 // forgets it, so the kernel is to refuse to export the mount.
 func TestNoFileHandles(t *testing.T) {
 	c := newFake(time.Hour)
-	c.put("/x", 1, "v1")
+	c.Put("/x", 1, "v1")
 	var known atomic.Bool
 	m := startMount(t, c, "", func(m *Mount) {
-		m.backer = func(s *gofuse.Server) backer {
+		m.backer = func(s *gofuse.Server) kernel.Server {
 			known.Store(s.KernelSettings().Flags64()&gofuse.CAP_NO_EXPORT_SUPPORT != 0)
 			return backerOf(s)
 		}

@@ -6,7 +6,7 @@ import (
 )
 
 // deviceReaders is how many goroutines wait for the kernel's requests: each of
-// them has a thread that blocks in read(2), and a buffer of maxRequest, of
+// them has a thread that blocks in read(2), and a buffer of kernel.MaxRead, of
 // which it touches what requests are long.
 const deviceReaders = 8
 

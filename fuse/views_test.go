@@ -15,6 +15,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"millrace/fuse/internal/openfile"
 	"millrace/internal/testmode"
 )
 
@@ -73,7 +74,7 @@ func (mode viewMode) mount(t *testing.T, valid time.Duration, put func(*fakeClie
 	t.Helper()
 	c := newFake(valid)
 	if mode.local {
-		c.local = t.TempDir()
+		c.Local = t.TempDir()
 	}
 	put(c)
 	return c, start(t, c, "", mode.change)
@@ -83,12 +84,12 @@ func (mode viewMode) mount(t *testing.T, valid time.Duration, put func(*fakeClie
 // anywhere, and waits until the mount knows.
 func (m *mounted) replace(t *testing.T, c *fakeClient, name string, size int64, tag string) {
 	t.Helper()
-	c.mu.Lock()
-	if e := c.entries[name]; e != nil {
-		c.gone[e.FileID] = true
+	c.Mu.Lock()
+	if e := c.Entries[name]; e != nil {
+		c.Gone[e.FileID] = true
 	}
-	c.mu.Unlock()
-	c.put(name, size, tag)
+	c.Mu.Unlock()
+	c.Put(name, size, tag)
 	m.await(t, "the new version", func() bool {
 		info, err := os.Stat(m.dir + name)
 		return err == nil && info.Size() == size
@@ -100,11 +101,11 @@ func (m *mounted) replace(t *testing.T, c *fakeClient, name string, size int64, 
 func TestViewsFollow(t *testing.T) {
 	for _, mode := range viewModes() {
 		t.Run(mode.name, func(t *testing.T) {
-			c, m := mode.mount(t, 20*time.Millisecond, func(c *fakeClient) { c.put("/d/x", 1, "v0") })
+			c, m := mode.mount(t, 20*time.Millisecond, func(c *fakeClient) { c.Put("/d/x", 1, "v0") })
 			v := viewsOf(t, m, "/d/x")
 			for i, size := range []int64{100, 5000, 70, 3<<20 + 5, 200_000, 0, 9, 10} {
 				if i%3 == 2 {
-					c.remove("/d/x")
+					c.Remove("/d/x")
 					for way, name := range v.all() {
 						m.await(t, "the removal by "+way, func() bool {
 							_, err := os.ReadFile(name)
@@ -120,7 +121,7 @@ func TestViewsFollow(t *testing.T) {
 					}
 				}
 				m.replace(t, c, "/d/x", size, fmt.Sprint("v", i+1))
-				want := c.bytesOf("/d/x")
+				want := c.BytesOf("/d/x")
 				for way, name := range v.all() {
 					f, err := os.Open(name)
 					if err != nil {
@@ -154,7 +155,7 @@ func TestViewsOfWhatIsOpen(t *testing.T) {
 	for _, mode := range viewModes() {
 		for _, holder := range []string{"path", "overlay", "bind"} {
 			t.Run(mode.name+" "+holder, func(t *testing.T) {
-				c, m := mode.mount(t, 20*time.Millisecond, func(c *fakeClient) { c.put("/x", 3_000_000, "v1") })
+				c, m := mode.mount(t, 20*time.Millisecond, func(c *fakeClient) { c.Put("/x", 3_000_000, "v1") })
 				v := viewsOf(t, m, "/x")
 				// The overlay holds the node while it has the name, which the kernel could otherwise evict.
 				pin, err := os.OpenFile(v.overlay, unix.O_PATH, 0)
@@ -162,9 +163,9 @@ func TestViewsOfWhatIsOpen(t *testing.T) {
 					t.Fatal(err)
 				}
 				defer pin.Close()
-				old, before := open(t, v.all()[holder]), c.bytesOf("/x")
+				old, before := open(t, v.all()[holder]), c.BytesOf("/x")
 				m.replace(t, c, "/x", 4_000_000, "v2")
-				after := c.bytesOf("/x")
+				after := c.BytesOf("/x")
 				for way, name := range v.all() {
 					b, err := os.ReadFile(name)
 					if err != nil || !bytes.Equal(b, after) && (way == "path" || !mode.local || !bytes.Equal(b, before)) {
@@ -205,7 +206,7 @@ func TestViewsOfWhatIsOpen(t *testing.T) {
 func TestAttributesOfWhatIsOpen(t *testing.T) {
 	for _, mode := range viewModes() {
 		t.Run(mode.name, func(t *testing.T) {
-			c, m := mode.mount(t, 20*time.Millisecond, func(c *fakeClient) { c.put("/x", 1000, "v0") })
+			c, m := mode.mount(t, 20*time.Millisecond, func(c *fakeClient) { c.Put("/x", 1000, "v0") })
 			v := viewsOf(t, m, "/x")
 			m.replace(t, c, "/x", 2000, "v1")
 			f := open(t, v.bind) // by which the kernel forgets the attributes of v0
@@ -234,11 +235,11 @@ func TestAttributesOfWhatIsOpen(t *testing.T) {
 func TestReopenedDescriptor(t *testing.T) {
 	for _, mode := range viewModes() {
 		t.Run(mode.name, func(t *testing.T) {
-			c, m := mode.mount(t, 20*time.Millisecond, func(c *fakeClient) { c.put("/x", 3_000_000, "v1") })
-			f, want := open(t, m.dir+"/x"), c.bytesOf("/x")
+			c, m := mode.mount(t, 20*time.Millisecond, func(c *fakeClient) { c.Put("/x", 3_000_000, "v1") })
+			f, want := open(t, m.dir+"/x"), c.BytesOf("/x")
 			m.replace(t, c, "/x", 10, "v2")
 			if !mode.local {
-				want = c.bytesOf("/x")
+				want = c.BytesOf("/x")
 			}
 			if b, err := os.ReadFile(fmt.Sprint("/proc/self/fd/", f.Fd())); err != nil || !bytes.Equal(b, want) {
 				t.Errorf("%d bytes, %v", len(b), err)
@@ -254,10 +255,10 @@ func TestViewsWhileReplaced(t *testing.T) {
 	for _, mode := range viewModes()[:2] { // the versions can be had for as long as they are open
 		for _, valid := range []time.Duration{0, 5 * time.Millisecond} {
 			t.Run(fmt.Sprintf("%s %v", mode.name, valid), func(t *testing.T) {
-				c, m := mode.mount(t, valid, func(c *fakeClient) { c.put("/x", 100_000, "v") })
+				c, m := mode.mount(t, valid, func(c *fakeClient) { c.Put("/x", 100_000, "v") })
 				v := viewsOf(t, m, "/x")
 				var mu sync.Mutex
-				known := map[[32]byte]bool{sha256.Sum256(c.bytesOf("/x")): true}
+				known := map[[32]byte]bool{sha256.Sum256(c.BytesOf("/x")): true}
 				read, done := make(chan struct{}), make(chan struct{})
 				var all sync.WaitGroup
 				for way, name := range v.all() {
@@ -283,8 +284,8 @@ func TestViewsWhileReplaced(t *testing.T) {
 				random := testmode.Rand(t)
 				for i := range times {
 					mu.Lock()
-					c.put("/x", int64(1000+random.IntN(300_000)), fmt.Sprint("v", i))
-					known[sha256.Sum256(c.bytesOf("/x"))] = true
+					c.Put("/x", int64(1000+random.IntN(300_000)), fmt.Sprint("v", i))
+					known[sha256.Sum256(c.BytesOf("/x"))] = true
 					mu.Unlock()
 					for range random.IntN(8) {
 						<-read
@@ -317,18 +318,18 @@ func readWhole(name string) (b []byte, size int64, err error) {
 // passed through.
 func TestCompleteUnderAnOverlay(t *testing.T) {
 	c := localFake(t)
-	c.setLocal(false)
-	c.put("/d/x", 3<<20, "v1")
+	c.SetLocal(false)
+	c.Put("/d/x", 3<<20, "v1")
 	m := start(t, c, "")
-	v, want := viewsOf(t, m, "/d/x"), c.bytesOf("/d/x")
+	v, want := viewsOf(t, m, "/d/x"), c.BytesOf("/d/x")
 	open(t, v.overlay)
-	c.setLocal(true)
+	c.SetLocal(true)
 	m.await(t, "an open by passthrough", func() bool {
 		for way, name := range v.all() {
 			if b, err := os.ReadFile(name); err != nil || !bytes.Equal(b, want) {
 				t.Fatalf("by %s: %d bytes, %v", way, len(b), err)
 			}
 		}
-		return m.opened(t, "passthrough", passedOn) > 2
+		return m.opened(t, "passthrough", openfile.PassedOn) > 2
 	})
 }

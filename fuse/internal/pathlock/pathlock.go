@@ -108,8 +108,11 @@ func (l *Lock) moves(p string) bool {
 	return l.mode == Move && p != "" && (covers(l.Path) || covers(l.Second))
 }
 
-// Unlock releases the lock.
+// Unlock releases the lock, which may be nil.
 func (l *Lock) Unlock() {
+	if l == nil {
+		return
+	}
 	t := l.table
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -1,0 +1,171 @@
+package fuse
+
+import (
+	"cmp"
+	"context"
+	"log/slog"
+	"slices"
+	"sync"
+	"time"
+
+	gofuse "github.com/hanwen/go-fuse/v2/fuse"
+
+	"millrace/client"
+	"millrace/fuse/internal/dispatch"
+	"millrace/fuse/internal/kernel"
+	"millrace/fuse/internal/pathfs"
+	"millrace/fuse/internal/shared"
+	"millrace/fuse/internal/treefs"
+	"millrace/internal/nspath"
+)
+
+// unlockAtEnd bounds the freeing of locks when the mount ends.
+const unlockAtEnd = time.Second
+
+// fileSystem is the parts of a running mount.
+type fileSystem struct {
+	*shared.State
+	paths *pathfs.FS
+	trees *treefs.FS // nil if trees are served by their paths
+	kinds dispatch.Kinds
+	// forwarded are the kinds of locks that the kernel asks the mount for, as capabilities.
+	forwarded uint64
+}
+
+// assemble decides what the mount can do, and makes its parts. They live as long as life.
+func (m *Mount) assemble(ctx, life context.Context, root *client.Entry) (*fileSystem, error) {
+	showsWritable := sync.OnceValues(func() (bool, error) { return m.showsWritable(ctx, root) })
+	changer, err := m.changer(showsWritable)
+	if err != nil {
+		return nil, err
+	}
+	m.look.Writes = changer != nil
+	m.look.ACLs = m.hasACLs(root, m.look.Writes, showsWritable)
+	o := shared.Options{
+		Look: m.look, EntryCache: int64(m.cfg.EntryCache), ListedNodes: m.cfg.ListedNodes,
+		ListXattrs: m.cfg.ListXattrs, NoOpen: m.cfg.NoOpen,
+	}
+	fs := &fileSystem{
+		State:     shared.New(life, o, m.client, m.openEntry, lockerOf(&m.cfg, m.client), m.log),
+		forwarded: m.forwardedLocks(m.look.Writes, showsWritable),
+	}
+	fs.Files.Spliced = cmp.Or(m.spliced, fs.Files.Spliced)
+	if c, ok := m.client.(treeClient); ok && !m.cfg.NoOpen {
+		fs.trees = treefs.New(fs.State, c.Trees(), root)
+		fs.kinds.Trees = fs.trees
+	}
+	fs.paths = pathfs.New(fs.State, root, changer, fs.trees)
+	fs.kinds.Paths = fs.paths
+	if fs.paths.Through != nil {
+		fs.kinds.Through = fs.paths.Through
+	}
+	if fs.paths.Back != nil {
+		fs.kinds.Back = fs.paths.Back
+	}
+	return fs, nil
+}
+
+// start comes before the first request, and begins the work in the background.
+func (fs *fileSystem) start(conn kernel.Conn, passthrough bool) {
+	fs.Kernel = conn
+	if passthrough {
+		fs.Files.Passthrough.Begin()
+	}
+	if fs.Look.Writes {
+		checkKernel(fs.Log, conn.Capabilities)
+	}
+	fs.Req.Workers.Go(fs.Req.Run)
+	if fs.forwarded != 0 {
+		fs.Req.Background(fs.Locks.Run)
+	}
+	fs.paths.Start()
+	if fs.trees != nil {
+		fs.trees.Start()
+	}
+}
+
+// end follows the last request. It lets go of what programs left open, and waits for the background.
+func (fs *fileSystem) end(ctx context.Context) {
+	if fs.trees != nil {
+		fs.trees.End()
+	}
+	fs.paths.End()
+	fs.Dirs.Close()
+	fs.Files.Close()
+	if fs.forwarded != 0 {
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), unlockAtEnd)
+		defer cancel()
+		fs.Locks.Close(ctx)
+	}
+	fs.Req.Workers.Wait()
+}
+
+// checkKernel says what a kernel with those capabilities lacks for writing.
+func checkKernel(log *slog.Logger, capabilities uint64) {
+	if capabilities&gofuse.CAP_DIRECT_IO_ALLOW_MMAP == 0 {
+		log.Warn("this kernel cannot share mappings of files that are open for writing: mmap with MAP_SHARED is ENODEV, "+
+			"and SQLite does not work in WAL mode", slog.String("hint", "use Linux 6.6 or newer"))
+	}
+}
+
+// changer returns what the mount writes with; nil if it is to be read-only.
+func (m *Mount) changer(showsWritable func() (bool, error)) (Changer, error) {
+	c, ok := m.client.(Changer)
+	switch {
+	case !ok || m.cfg.Write == WriteOff || m.cfg.NoOpen:
+		return nil, nil
+	case m.cfg.Write == WriteOn:
+		return c, nil
+	}
+	if writable, err := showsWritable(); !writable {
+		return nil, err
+	}
+	return c, nil
+}
+
+// showsWritable reports whether the mount has an under-store that can be written.
+func (m *Mount) showsWritable(ctx context.Context, root *client.Entry) (bool, error) {
+	c, ok := m.client.(Changer)
+	if !ok || root.Writable {
+		return ok, nil
+	}
+	stores, err := c.ListUFS(ctx)
+	return slices.ContainsFunc(stores, func(s client.UFSMount) bool {
+		return (s.Options["write"] == "through" || s.Options["write"] == "back") && (nspath.Within(s.Path, m.root) || nspath.Within(m.root, s.Path))
+	}), err
+}
+
+// hasACLs reports whether the kernel is to enforce them. It then asks for that of each file, so a mount
+// of read-only buckets goes without.
+func (m *Mount) hasACLs(root *client.Entry, writes bool, showsWritable func() (bool, error)) bool {
+	switch _, ok := m.client.(Changer); {
+	case !ok || m.cfg.NoACL || m.look.FileModeSet || m.look.DirModeSet:
+		return false
+	case writes || root.Inode() != nil:
+		return true
+	default:
+		writable, err := showsWritable()
+		return writable || err != nil
+	}
+}
+
+// forwardedLocks returns the kinds of locks that the kernel is to ask the mount for, as capabilities.
+// It keeps the others itself, by node. That does for files that nobody writes, and within one mount
+// for fcntl(2): an exclusive lock of that kind needs a descriptor that writes, and those share a node.
+func (m *Mount) forwardedLocks(writes bool, showsWritable func() (bool, error)) uint64 {
+	shared := lockerOf(&m.cfg, m.client) != nil
+	if _, ok := m.client.(Changer); shared && !writes && ok {
+		if shared = false; m.cfg.Write == WriteOff {
+			writable, err := showsWritable()
+			shared = writable || err != nil
+		}
+	}
+	switch {
+	case shared:
+		return gofuse.CAP_FLOCK_LOCKS | gofuse.CAP_POSIX_LOCKS
+	case writes:
+		return gofuse.CAP_FLOCK_LOCKS
+	default:
+		return 0
+	}
+}

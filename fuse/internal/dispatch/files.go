@@ -1,0 +1,95 @@
+package dispatch
+
+import (
+	gofuse "github.com/hanwen/go-fuse/v2/fuse"
+
+	"millrace/fuse/internal/openfile"
+)
+
+// Requests about an open file go by its handle, which may be of another kind than the kernel's node.
+
+// usable returns an open file, unless it has lost a lock.
+func (d *dispatcher) usable(fh uint64) (*openfile.Handle, gofuse.Status) {
+	h, ok := d.Files.Get(fh)
+	if !ok {
+		return nil, gofuse.EBADF
+	}
+	if f := h.Locks.Load(); f != nil && f.Lost(fh) {
+		return nil, gofuse.EIO
+	}
+	return h, gofuse.OK
+}
+
+func (d *dispatcher) Read(cancel <-chan struct{}, in *gofuse.ReadIn, buf []byte) (gofuse.ReadResult, gofuse.Status) {
+	if d.NoOpen {
+		return d.Paths.ReadUnopened(cancel, in, buf)
+	}
+	h, status := d.usable(in.Fh)
+	if status != gofuse.OK {
+		return nil, status
+	}
+	return h.Ops.Read(cancel, in, buf)
+}
+
+func (d *dispatcher) Write(_ <-chan struct{}, in *gofuse.WriteIn, data []byte) (uint32, gofuse.Status) {
+	switch h, status := d.usable(in.Fh); {
+	case status != gofuse.OK:
+		return 0, status
+	case !h.Writes:
+		return 0, gofuse.EBADF
+	default:
+		return d.Files.Write(h, in, data)
+	}
+}
+
+func (d *dispatcher) Fallocate(_ <-chan struct{}, in *gofuse.FallocateIn) gofuse.Status {
+	switch h, ok := d.Files.Get(in.Fh); {
+	case !ok || !h.Writes:
+		return gofuse.EBADF
+	case in.Mode&^openfile.AllocateModes != 0:
+		return gofuse.ENOTSUP
+	default:
+		return h.Ops.Fallocate(in)
+	}
+}
+
+func (d *dispatcher) Fsync(_ <-chan struct{}, in *gofuse.FsyncIn) gofuse.Status {
+	if d.NoOpen {
+		return gofuse.OK
+	}
+	h, status := d.usable(in.Fh)
+	if status != gofuse.OK {
+		return status
+	}
+	return h.Ops.Fsync()
+}
+
+// Flush also frees the process's locks of fcntl(2), by whichever descriptor it took them.
+func (d *dispatcher) Flush(_ <-chan struct{}, in *gofuse.FlushIn) (status gofuse.Status) {
+	h, ok := d.Files.Get(in.Fh)
+	switch {
+	case d.NoOpen: // no OPEN can say that a close is not to flush; this holds for the life of the mount
+		return gofuse.ENOSYS
+	case !ok:
+		return gofuse.OK
+	case h.Writes:
+		status = h.Ops.Flush(in)
+	}
+	if err := d.flushLocks(h, in); err != nil && status == gofuse.OK {
+		return d.lockStatus(h, err)
+	}
+	return status
+}
+
+func (d *dispatcher) Release(_ <-chan struct{}, in *gofuse.ReleaseIn) {
+	h, ok := d.Files.Get(in.Fh)
+	if !ok {
+		return
+	}
+	if f := h.Locks.Load(); f != nil {
+		_ = f.Release(in.Fh, lockedFile{h}) // no program waits for it, and it was logged
+		f.Leave()
+	}
+	d.Files.Remove(in.Fh)
+	h.Ops.Release()
+}

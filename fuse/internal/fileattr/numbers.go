@@ -1,0 +1,78 @@
+package fileattr
+
+import (
+	"math/rand/v2"
+	"sync"
+	"sync/atomic"
+
+	"github.com/cespare/xxhash/v2"
+
+	"millrace/client"
+	"millrace/fuse/internal/kernel"
+)
+
+// numbersKept is how many inode numbers are remembered at least; twice as many at most.
+const numbersKept = 1 << 18
+
+// InodeNumbers lets a file keep its inode number when this mount writes or renames it,
+// though the number that is derived from its path and version changes: tar, vim and
+// SQLite take another number for another file. It outlives the kernel's nodes, and
+// forgets what was not used for longest. The zero value is empty. It is safe for
+// concurrent use.
+type InodeNumbers struct {
+	used atomic.Bool
+
+	mu         sync.Mutex
+	young, old map[uint64]uint64 // by derived number
+}
+
+// NewNumber returns the inode number of a new file. It is none of those with a meaning.
+func NewNumber() uint64 { return kernel.RootID + 1 + rand.Uint64N(1<<62) }
+
+// Of returns the number that programs see in place of a derived one.
+func (m *InodeNumbers) Of(derived uint64) uint64 {
+	if !m.used.Load() {
+		return derived
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if number, ok := m.young[derived]; ok {
+		return number
+	}
+	if number, ok := m.old[derived]; ok {
+		m.put(derived, number)
+		return number
+	}
+	return derived
+}
+
+// Set has programs see a number in place of a derived one.
+func (m *InodeNumbers) Set(derived, number uint64) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.used.Store(true)
+	m.put(derived, number)
+}
+
+func (m *InodeNumbers) put(derived, number uint64) {
+	if m.young == nil || len(m.young) >= numbersKept {
+		m.old, m.young = m.young, make(map[uint64]uint64)
+	}
+	m.young[derived] = number
+}
+
+// DerivedNumber returns the inode number of a version of a file, or of a directory. It is made
+// of the path, and for a file of what the under-store says of the version, so that it is
+// the same on every host, in every run, and when the under-store is bound anew. Another
+// version has another one, as a file that was renamed over the old one: that is how
+// programs which look at a name again learn of it. 0, 1 and 2^64-1 have other meanings.
+func DerivedNumber(e *client.Entry) uint64 {
+	h := xxhash.Sum64String(e.Path)
+	if !e.Dir {
+		h ^= xxhash.Sum64String(e.Tag) + uint64(e.Size)
+	}
+	if h <= kernel.RootID || h == ^uint64(0) {
+		h = kernel.RootID + 1
+	}
+	return h
+}

@@ -1,0 +1,164 @@
+package kernel
+
+import (
+	"bufio"
+	"bytes"
+	"context"
+	"errors"
+	"io/fs"
+	"maps"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	"millrace/fuse/internal/optrace"
+	"millrace/internal/tracing"
+)
+
+// Requests gives each request of the kernel that may take time its context.
+//
+// The kernel interrupts a request when its process gets any signal, also one
+// that the program handles, and does not say which. Answering EINTR then
+// would surprise programs (a read of a regular file is not expected to fail
+// on SIGCHLD or a timer) and kill those that map files (an interrupted page
+// fault is SIGBUS). So an interrupted request goes on until the process is
+// about to die, as NFS does.
+//
+// One goroutine watches the requests that take longer than a moment, so
+// that none needs a goroutine of its own.
+type Requests struct {
+	Life    context.Context //nolint:containedctx // of the mount; its end is the end of every request
+	Workers sync.WaitGroup
+	wake    chan struct{}
+	Spans   optrace.Spans
+
+	mu       sync.Mutex
+	active   map[*Request]struct{}
+	watching bool // or about to
+}
+
+// WatchInterval is how often the requests under way are looked after.
+const WatchInterval = 100 * time.Millisecond
+
+// NewRequests returns the requests of a mount that lives as long as ctx. Run
+// must be called once, and returns when ctx has ended.
+func NewRequests(ctx context.Context) *Requests {
+	return &Requests{Life: ctx, wake: make(chan struct{}, 1), active: make(map[*Request]struct{})}
+}
+
+// Begin makes a context of its own for what outlives a request.
+func (r *Requests) Begin() (context.Context, context.CancelFunc) {
+	return context.WithCancel(r.Life)
+}
+
+// Background runs f in a goroutine, until the mount ends.
+func (r *Requests) Background(f func(context.Context)) { r.Workers.Go(func() { f(r.Life) }) }
+
+// Context returns the context of a request, whose End must be called.
+func (r *Requests) Context(interrupt <-chan struct{}, pid uint32) *Request {
+	ctx, cancel := context.WithCancel(r.Life)
+	if span := r.Spans.Of(interrupt); span != nil {
+		ctx = tracing.With(ctx, span)
+	}
+	q := &Request{Context: ctx, cancel: cancel, of: r, interrupt: interrupt, pid: pid}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.active[q] = struct{}{}
+	if !r.watching {
+		r.watching = true
+		r.wake <- struct{}{} // has room: it is received before watching ends
+	}
+	return q
+}
+
+// Run watches the requests until the mount ends.
+func (r *Requests) Run() {
+	ticker := time.NewTicker(WatchInterval)
+	ticker.Stop()
+	defer ticker.Stop()
+	for {
+		select {
+		case <-r.Life.Done():
+			return
+		case <-r.wake:
+			ticker.Reset(WatchInterval)
+		case <-ticker.C:
+			if !r.look() {
+				ticker.Stop()
+			}
+		}
+	}
+}
+
+// look cancels the requests of processes that were killed. It reports false when there are
+// no requests.
+func (r *Requests) look() bool {
+	r.mu.Lock()
+	active := slices.Collect(maps.Keys(r.active))
+	r.watching = len(active) > 0
+	r.mu.Unlock()
+	for _, q := range active {
+		select {
+		case <-q.interrupt:
+			if doomed(q.pid) {
+				q.cancel()
+			}
+		default:
+		}
+	}
+	return len(active) > 0
+}
+
+// Request is a request of the kernel, with its context.
+type Request struct {
+	context.Context //nolint:containedctx // the request is what it belongs to
+
+	cancel    context.CancelFunc
+	of        *Requests
+	interrupt <-chan struct{} // closed by the kernel's INTERRUPT
+	pid       uint32
+}
+
+// End says that the request is over.
+func (q *Request) End() {
+	q.cancel()
+	q.of.mu.Lock()
+	defer q.of.mu.Unlock()
+	delete(q.of.active, q)
+}
+
+// doomed reports whether a thread is gone or has been sent SIGKILL, which is
+// what every fatal signal becomes. 0 is a process that this one cannot see.
+func doomed(pid uint32) bool {
+	if pid == 0 {
+		return false
+	}
+	status, err := os.ReadFile("/proc/" + strconv.FormatUint(uint64(pid), 10) + "/status")
+	if err != nil {
+		return errors.Is(err, fs.ErrNotExist)
+	}
+	return statusDoomed(status)
+}
+
+const sigkillBit = 1 << 8 // signal 9
+
+func statusDoomed(status []byte) bool {
+	for s := bufio.NewScanner(bytes.NewReader(status)); s.Scan(); {
+		name, value, _ := strings.Cut(s.Text(), ":")
+		value = strings.TrimSpace(value)
+		switch name {
+		case "State":
+			if strings.HasPrefix(value, "Z") || strings.HasPrefix(value, "X") {
+				return true
+			}
+		case "SigPnd", "ShdPnd":
+			if set, err := strconv.ParseUint(value, 16, 64); err == nil && set&sigkillBit != 0 {
+				return true
+			}
+		}
+	}
+	return false
+}

@@ -1,0 +1,144 @@
+package kernel
+
+import (
+	"path"
+	"sync"
+	"syscall"
+	"time"
+
+	gofuse "github.com/hanwen/go-fuse/v2/fuse"
+	"github.com/hashicorp/golang-lru/v2/simplelru"
+)
+
+// Retry is the answer on which the kernel looks the whole path up again and repeats the call, unseen
+// by the program. It does that once for each call, so the repeated request must get a final answer.
+const Retry = gofuse.Status(syscall.ESTALE)
+
+const (
+	// RetryTimeout is for how long a retry is expected; the kernel makes it at once.
+	RetryTimeout = 2 * time.Second
+	// openAfterLookup is how soon an OPEN follows the lookup of the same call. A later one is of
+	// another call, which may be retried too.
+	openAfterLookup = 250 * time.Millisecond
+	maxRetries      = 2048
+)
+
+// Retries remembers the threads that were answered with Retry, since a request does not say that it
+// is a repetition. It is safe for concurrent use.
+//
+// A path node recognizes a retry by its path. In a tree the path may have changed, so a retry is
+// followed by its last name to the node that the lookup finds.
+type Retries struct {
+	mu       sync.Mutex
+	expected *simplelru.LRU[retryKey, retry]
+}
+
+// NewRetries returns an empty table.
+func NewRetries() *Retries {
+	expected, _ := simplelru.NewLRU[retryKey, retry](maxRetries, nil) // the size is positive
+	return &Retries{expected: expected}
+}
+
+// retryKey is a thread and one of the other fields. Threads that this process cannot see are all 0.
+type retryKey struct {
+	pid        uint32
+	path, name string
+	node       uint64
+}
+
+type retry struct {
+	until   time.Time
+	toWrite bool
+}
+
+// The lock is held for put, has and remove.
+
+func (r *Retries) put(k retryKey, timeout time.Duration, toWrite bool) {
+	r.expected.Add(k, retry{time.Now().Add(timeout), toWrite})
+}
+
+func (r *Retries) has(k retryKey) bool {
+	x, ok := r.expected.Peek(k)
+	return ok && time.Now().Before(x.until)
+}
+
+func (r *Retries) remove(k retryKey) {
+	if k.pid != 0 { // else another thread may retry too
+		r.expected.Remove(k)
+	}
+}
+
+// IsRepeated reports whether a thread's request about a path is a retry. If not, a retry is expected
+// from now on.
+func (r *Retries) IsRepeated(pid uint32, p string) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	k := retryKey{pid: pid, path: p}
+	if r.has(k) {
+		r.remove(k)
+		return true
+	}
+	r.put(k, RetryTimeout, false)
+	return false
+}
+
+// Served ends a thread's call about a path, so that its next call is not taken for a retry.
+func (r *Retries) Served(pid uint32, p string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.remove(retryKey{pid: pid, path: p})
+}
+
+// Expect notes that a thread is to look up the last name of p again, and whether it will write.
+func (r *Retries) Expect(pid uint32, p string, toWrite bool) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.put(retryKey{pid: pid, name: path.Base(p)}, RetryTimeout, toWrite)
+}
+
+// ExpectOnce is Expect for a thread that has come to a node by an outdated name, on its way to p.
+// It reports false if the thread comes there again: then it has not found the node by name.
+func (r *Retries) ExpectOnce(pid uint32, node uint64, p string) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	k := retryKey{pid: pid, node: node}
+	if r.has(k) {
+		return false
+	}
+	r.put(k, RetryTimeout, false)
+	r.put(retryKey{pid: pid, name: path.Base(p)}, RetryTimeout, true) // it may write
+	return true
+}
+
+// Expects reports whether a thread's lookup of a name is a retry, and whether the thread will write.
+func (r *Retries) Expects(pid uint32, name string) (expected, toWrite bool) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	x, ok := r.expected.Peek(retryKey{pid: pid, name: name})
+	expected = ok && time.Now().Before(x.until)
+	return expected, expected && x.toWrite
+}
+
+// Found notes the node that an expected lookup has found.
+func (r *Retries) Found(pid uint32, name string, node uint64) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	// The name stays for a moment: the kernel looks it up once more if its node has changed.
+	k := retryKey{pid: pid, name: name}
+	if x, _ := r.expected.Peek(k); pid != 0 && time.Until(x.until) > openAfterLookup {
+		r.put(k, openAfterLookup, x.toWrite)
+	}
+	r.put(retryKey{pid: pid, node: node}, openAfterLookup, false)
+}
+
+// Arrived reports whether a thread that opens a node, or with 0 makes a name, was expected. Only
+// a thread that is known may arrive without a lookup, as by a descriptor in /proc.
+func (r *Retries) Arrived(pid uint32, p string, node uint64) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	byName, byNode := retryKey{pid: pid, name: path.Base(p)}, retryKey{pid: pid, node: node}
+	expected := r.has(byNode) || (pid != 0 || node == 0) && r.has(byName)
+	r.remove(byName)
+	r.remove(byNode)
+	return expected
+}

@@ -1,0 +1,6 @@
+// Package opendir holds the open directories of a mount, and answers READDIR from their listings.
+//
+// Invariants:
+//   - An open directory takes bounded memory, whatever its size.
+//   - A rewound directory is listed again by the masters.
+package opendir

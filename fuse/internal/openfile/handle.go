@@ -1,0 +1,81 @@
+package openfile
+
+import (
+	"errors"
+	"strings"
+	"sync/atomic"
+
+	gofuse "github.com/hanwen/go-fuse/v2/fuse"
+
+	"millrace/fuse/internal/locktable"
+	"millrace/internal/errs"
+)
+
+// Handle is an open descriptor of the kernel. Each kind of node embeds it in a type that implements Ops,
+// and sets the fields before it hands the descriptor over.
+type Handle struct {
+	Ops Ops
+
+	File File  // the version that Table.Read reads; nil if the bytes come from elsewhere
+	Size int64 // of that version
+
+	Writes  bool
+	Flushes bool // each close sends a FLUSH
+	Direct  bool // a reader bypasses the page cache, as all writers do
+	// DropPages says that the kernel may have other pages than the version's.
+	DropPages bool
+	// EmptiedBy is the process that made or emptied the file, by this open or one before it; else 0.
+	EmptiedBy uint32
+
+	Locks atomic.Pointer[locktable.File] // set by its first request for a lock
+
+	local local
+	head  head
+}
+
+// Ops is what the kinds of nodes do differently with an open file.
+type Ops interface {
+	WriteOps
+	LockOps
+
+	// Path names the file in the namespace.
+	Path() string
+	Read(cancel <-chan struct{}, in *gofuse.ReadIn, buf []byte) (gofuse.ReadResult, gofuse.Status)
+	// VersionGone is called when Table.Read finds that. It reports whether the READ will be repeated.
+	VersionGone() (repeated bool)
+	// Fsync commits what anybody has written, also if this descriptor only reads.
+	Fsync() gofuse.Status
+	// Release ends the descriptor. The last writer's commits what is left.
+	Release()
+}
+
+// WriteOps are called only for a Handle that writes.
+type WriteOps interface {
+	Write(in *gofuse.WriteIn, data []byte) gofuse.Status
+	Fallocate(in *gofuse.FallocateIn) gofuse.Status
+	// Flush comes with the close of each copy of a descriptor: also when a shell has
+	// redirected its output, or a child starts another program. So it commits only for a
+	// process that has written, or that leaves the file empty. It reports a failure to every
+	// process: the writer may have been a child, whose exit drops the errors of its closes.
+	Flush(in *gofuse.FlushIn) gofuse.Status
+}
+
+// LockOps say which file a descriptor locks, and let it see what the last holder wrote.
+type LockOps interface {
+	LockKey() locktable.Key
+	// JoinLocks returns the locks of the file, which the caller leaves in the end.
+	JoinLocks() (*locktable.File, error)
+	// MoveToNewest follows the grant of a lock.
+	MoveToNewest(flock bool) gofuse.Status
+}
+
+// ErrOldVersion refuses a lock to a descriptor that cannot move to the newest version.
+var ErrOldVersion error = errs.E(errs.Stale, "", "", errors.New("the descriptor reads an older version of the file than the lock is for")).
+	WithHint("open the file again, or for writing")
+
+// sharedMemory ends the name of the file that SQLite's WAL mode maps, and locks several times for each
+// statement. That works within one mount only, whatever the locks do.
+const sharedMemory = "-shm"
+
+// IsShared reports whether the locks of a file with that name may hold across mounts.
+func IsShared(p string) bool { return !strings.HasSuffix(p, sharedMemory) }

@@ -1,0 +1,71 @@
+package openfile
+
+import (
+	"syscall"
+
+	gofuse "github.com/hanwen/go-fuse/v2/fuse"
+	"golang.org/x/sys/unix"
+
+	"millrace/fuse/internal/kernel"
+)
+
+// Write answers a WRITE.
+func (t *Table) Write(h *Handle, in *gofuse.WriteIn, data []byte) (uint32, gofuse.Status) {
+	if status := h.Ops.Write(in, data); status != gofuse.OK {
+		return 0, status
+	}
+	t.metrics.writtenBytes.Add(float64(len(data)))
+	if flagsOf(in)&syscall.O_DSYNC != 0 {
+		return uint32(len(data)), h.Ops.Fsync()
+	}
+	return uint32(len(data)), gofuse.OK
+}
+
+// flagsOf returns those of the descriptor that a write came by.
+func flagsOf(in *gofuse.WriteIn) uint32 {
+	if in.WriteFlags&gofuse.WRITE_CACHE != 0 { // pages of a mapping, by any descriptor
+		return 0
+	}
+	return in.Flags
+}
+
+// AuthorOf returns the lock owner that has made a write, or Anybody.
+func AuthorOf(in *gofuse.WriteIn) uint64 {
+	if in.WriteFlags&gofuse.WRITE_LOCKOWNER != 0 {
+		return in.LockOwner
+	}
+	return Anybody
+}
+
+// Apply makes a write, and returns its offset.
+func (d *Draft) Apply(in *gofuse.WriteIn, data []byte) (at int64, err error) {
+	if flagsOf(in)&syscall.O_APPEND != 0 { // the kernel may not know where the end is
+		at = d.Size()
+		_, err = d.Append(data)
+		return at, err
+	}
+	_, err = d.WriteAt(data, int64(in.Offset))
+	return int64(in.Offset), err
+}
+
+// The modes of fallocate(2) that a mount knows.
+const (
+	ZeroingModes  = unix.FALLOC_FL_PUNCH_HOLE | unix.FALLOC_FL_ZERO_RANGE
+	AllocateModes = ZeroingModes | unix.FALLOC_FL_KEEP_SIZE
+)
+
+// Allocate changes size and bytes as fallocate(2) asks, but reserves no space. The kernel
+// lets no write run beside it.
+func (d *Draft) Allocate(in *gofuse.FallocateIn) (changed bool, err error) {
+	off, end, size := int64(in.Offset), int64(in.Offset+in.Length), d.Size()
+	if stop := min(end, size); in.Mode&ZeroingModes != 0 && off < stop {
+		zeros := make([]byte, min(stop-off, kernel.MaxWrite))
+		for changed = true; off < stop && err == nil; off += kernel.MaxWrite {
+			_, err = d.WriteAt(zeros[:min(stop-off, kernel.MaxWrite)], off)
+		}
+	}
+	if err == nil && in.Mode&unix.FALLOC_FL_KEEP_SIZE == 0 && end > size {
+		return true, d.Truncate(end)
+	}
+	return changed, err
+}

@@ -1,0 +1,200 @@
+package treefs
+
+import (
+	"syscall"
+	"time"
+
+	gofuse "github.com/hanwen/go-fuse/v2/fuse"
+
+	"millrace/client"
+	"millrace/fuse/internal/fileattr"
+	"millrace/fuse/internal/kernel"
+	"millrace/internal/attr"
+	"millrace/internal/errs"
+)
+
+// SetAttr implements dispatch.Changer.
+func (t *FS) SetAttr(_ <-chan struct{}, in *gofuse.SetAttrIn, out *gofuse.AttrOut) gofuse.Status {
+	return t.setAttr(t.nodes.get(in.NodeId), in, out)
+}
+
+func (t *FS) setAttr(n *node, in *gofuse.SetAttrIn, out *gofuse.AttrOut) gofuse.Status {
+	change, resized := fileattr.ChangeOf(in), in.Valid&gofuse.FATTR_SIZE != 0
+	if resized {
+		if status := t.resize(n, in); status != gofuse.OK {
+			return status
+		}
+		change.MTime = nil // the truncation has set it
+	}
+	e, err := n.known(), error(nil)
+	switch later := n.setLater(change); {
+	case resized && change.IsZero() && e == nil:
+		e, err = t.Leader.Stat(t.Req.Life, n.inode)
+	case resized && change.IsZero(), later && e != nil && change.Mode == nil && change.UID == nil && change.GID == nil:
+	default:
+		e, err = t.Changing(in.Pid).SetAttr(t.Req.Life, n.mount, n.inode, change, client.XattrsAny)
+		t.did(e)
+	}
+	if err != nil {
+		return t.status("setattr", n, err)
+	}
+	t.fillAttr(&out.Attr, n, e)
+	out.SetTimeout(t.answers.give(n, e))
+	return gofuse.OK
+}
+
+// setLater has the commit that is due set the times of a change. It reports whether one is due.
+func (n *node) setLater(c client.AttrChange) bool {
+	n.io.Lock()
+	defer n.io.Unlock()
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	u := n.unsaved
+	if u == nil {
+		return false
+	}
+	if u.ctime = time.Now(); c.MTime != nil {
+		u.mtime = *c.MTime
+	}
+	if c.ATime != nil {
+		u.atime = *c.ATime
+	}
+	return true
+}
+
+// resize sets the size. ftruncate(2) is a write; truncate(2) commits, since no close follows it.
+func (t *FS) resize(n *node, in *gofuse.SetAttrIn) (status gofuse.Status) {
+	fence, err := t.fence(in.Pid)
+	if err != nil {
+		return t.failed("truncate", n, err)
+	}
+	o := t.opened(in)
+	byName := o == nil || !o.Writes
+	if byName {
+		if o, _, status = t.open(t.Req.Life, n, &in.Caller, syscall.O_WRONLY); status != gofuse.OK {
+			return status
+		}
+		defer t.leave(o)
+	}
+	n.io.Lock()
+	defer n.io.Unlock()
+	if !byName { // the newest version may have another size
+		before := n.version
+		if e, err := t.Leader.Stat(t.Req.Life, n.inode); err != nil {
+			return t.failed("truncate", n, err)
+		} else if status := t.refresh(n, e, "truncate"); status != gofuse.OK {
+			return status
+		} else if n.version != before {
+			t.dropPages(n)
+		}
+	}
+	n.open.draft.Fence(fence)
+	if err := t.truncate(n, int64(in.Size), in.LockOwner); err != nil || !byName {
+		return t.failed("truncate", n, err)
+	}
+	return t.commit(n)
+}
+
+// SetACL implements dispatch.Changer.
+func (t *FS) SetACL(in *gofuse.InHeader, c client.AttrChange) gofuse.Status {
+	n := t.nodes.get(in.NodeId)
+	if c.Mode != nil && *c.Mode&^0o777 != 0 { // another host may have just dropped a set-ID bit
+		e, err := t.Leader.Stat(t.Req.Life, n.inode)
+		if err != nil {
+			return t.status("setxattr", n, err)
+		}
+		c.Mode = new(*c.Mode & (e.Attr.Mode | 0o777))
+	}
+	e, err := t.Changing(in.Pid).SetAttr(t.Req.Life, n.mount, n.inode, c, client.XattrsAny)
+	if t.did(e); err != nil {
+		return t.status("setxattr", n, err)
+	}
+	t.showPermissions(n, e)
+	return fileattr.KeptACL(c, e)
+}
+
+// showPermissions returns the mode of e for the kernel, and remembers the ACLs that go with it. The
+// kernel would keep the old ones when it finds a node by a new name.
+func (t *FS) showPermissions(n *node, e *client.Entry) uint32 {
+	p := t.Look.Permissions(e.Dir, fileattr.TraitsOf(e))
+	n.mu.Lock()
+	old := n.shown
+	if e.Attr.CTime.Before(n.shownCTime) && e.Asked.Before(n.shownAt) { // a later answer has overtaken it
+		p = old
+	} else {
+		n.shown, n.shownCTime, n.shownAt = p, e.Attr.CTime, time.Now()
+	}
+	n.mu.Unlock()
+	if old.Mode != 0 && (old.ACL != p.ACL || old.DefaultACL != p.DefaultACL) {
+		t.dropAttr(n)
+	}
+	return p.StatMode() & fileattr.PermissionBits
+}
+
+// Permissions implements dispatch.Nodes.
+func (t *FS) Permissions(id uint64) (attr.Permissions, gofuse.Status) {
+	n := t.nodes.get(id)
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.shown, gofuse.OK
+}
+
+// GetAttr asks the leader. For a directory or an open file a recent answer does, since the kernel
+// asks after each change in it. For an open file the last one does while there is no leader.
+func (t *FS) GetAttr(cancel <-chan struct{}, in *gofuse.GetAttrIn, out *gofuse.AttrOut) gofuse.Status {
+	n := t.nodes.get(in.NodeId)
+	e := n.known()
+	if e == nil || t.answers.validity(e) == 0 || !e.Dir && e.Asked.Before(*t.changed.Load()) {
+		ctx := t.Req.Context(cancel, in.Pid)
+		defer ctx.End()
+		switch fresh, err := t.Leader.Stat(ctx, n.inode); {
+		case err == nil && t.isGone(n, e, fresh) && t.Retries.ExpectOnce(in.Pid, n.id, n.path()):
+			return kernel.Retry
+		case err == nil:
+			e = fresh
+		case e != nil && errs.KindOf(err) == errs.Stale && !t.mayBeMisnamed(n, ""): // an open pipe or directory
+			t.fillAttr(&out.Attr, n, e)
+			out.Nlink = 0
+			return gofuse.OK
+		case e == nil || e.Inode().Type != fileattr.TypeFile && n.id != kernel.RootID:
+			return t.status("getattr", n, err)
+		}
+	}
+	t.fillAttr(&out.Attr, n, e)
+	out.SetTimeout(t.answers.give(n, e))
+	return gofuse.OK
+}
+
+// fillAttr enters what the leader has said of a node, and shows the node.
+func (t *FS) fillAttr(a *gofuse.Attr, n *node, e *client.Entry) {
+	v := n.show(e)
+	inode := v.Inode()
+	*a = gofuse.Attr{
+		Ino: t.number(n), Size: uint64(v.Size), Blocks: uint64(v.bytes+fileattr.StatBlock-1) / fileattr.StatBlock, Blksize: fileattr.IOSize,
+		Mode: inode.Type | t.showPermissions(n, &v.Entry), Nlink: inode.Links, Rdev: inode.Device, Owner: t.Look.Owner(v.Attr),
+	}
+	switch {
+	case v.Dir:
+		a.Blksize = 4096
+	case v.IsLink():
+		a.Mode, a.Size = fileattr.TypeLink|0o777, uint64(len(v.Attr.Link))
+	}
+	atime, mtime, ctime := orEpoch(v.atime), orEpoch(v.MTime), orEpoch(v.ctime)
+	a.SetTimes(&atime, &mtime, &ctime)
+}
+
+// number returns the inode number that programs see. An object keeps its own when it enters the tree.
+func (t *FS) number(n *node) uint64 {
+	if n.back {
+		return t.Numbers.Of(n.inode)
+	}
+	return n.inode
+}
+
+// orEpoch undoes that entries have the zero time for 1970-01-01.
+func orEpoch(t time.Time) time.Time {
+	if t.IsZero() {
+		return time.Unix(0, 0)
+	}
+	return t
+}

@@ -1,0 +1,125 @@
+package treefs
+
+import (
+	"syscall"
+	"time"
+
+	gofuse "github.com/hanwen/go-fuse/v2/fuse"
+
+	"millrace/client"
+	"millrace/fuse/internal/openfile"
+)
+
+// draft is that of a live node. Its changes count as committed when a commit has left it finished.
+// The node's io guards it.
+type draft struct {
+	*openfile.Draft
+
+	holders int
+	wrote   bool // ever
+	// unfinished says that write-back waits for a close: the file was made, or last committed, without one.
+	unfinished bool
+	rewrites   bool // committed bytes were changed since the last commit, so that only a close or an fsync commits
+}
+
+// enterLive opens a live node. io is held.
+func (t *FS) enterLive(o *openFile, by *gofuse.Caller, flags uint32, fence uint64) error {
+	n := o.node
+	if n.open.file == nil {
+		if err := t.advance(n, n.version); err != nil {
+			return err
+		}
+	}
+	if !o.Writes {
+		return nil
+	}
+	if n.open.draft == nil {
+		w, err := t.Leader.OpenWriter(openfile.ForUser(t.writing, by.Uid), n.version)
+		if err != nil {
+			return err
+		}
+		n.open.draft = &draft{Draft: openfile.NewDraft(w)}
+		t.nodes.setWriting(n, true)
+	}
+	if n.open.draft.holders++; flags&syscall.O_TRUNC == 0 {
+		return nil
+	}
+	if n.open.draft.Fence(fence); n.open.draft.Size() > 0 {
+		o.EmptiedBy = openfile.ProcessOf(by.Pid)
+	}
+	if by.Uid != 0 {
+		t.dropPrivileges(n)
+	}
+	return t.truncate(n, 0, openfile.Nobody)
+}
+
+// leaveDraft takes a writer's hold back. io is held.
+func (t *FS) leaveDraft(n *node) {
+	d := n.open.draft
+	if d.holders--; d.holders > 0 {
+		return
+	}
+	if n.open.count > 0 || !n.isRemoved() {
+		t.commit(n) // no program waits for the answer: a failure is logged
+	}
+	d.Abort()
+	n.open.draft = nil
+	t.nodes.setWriting(n, false)
+	n.mu.Lock()
+	lost := n.unsaved != nil
+	n.unsaved = nil
+	if n.mu.Unlock(); lost {
+		t.dropAttr(n)
+	}
+}
+
+// isRemoved reports whether what is written to an open node needs no commit.
+func (n *node) isRemoved() bool {
+	inode := n.known().Inode()
+	return inode.Links == 0 && !inode.Dropped
+}
+
+// edited enters a change of a node's bytes from an offset on, which has written so many. io is held.
+func (n *node) edited(from, written int64, author uint64) {
+	d, now := n.open.draft, time.Now()
+	d.wrote, d.rewrites = true, d.rewrites || from < n.version.Size
+	d.Changed(author)
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if n.paged = 0; n.unsaved == nil {
+		n.unsaved = &unsaved{since: now}
+	}
+	n.unsaved.written += written
+	n.unsaved.size, n.unsaved.mtime, n.unsaved.ctime = d.Size(), now, now
+}
+
+// truncate sets the size of a node that has a draft. io is held.
+func (t *FS) truncate(n *node, size int64, author uint64) (err error) {
+	if d := n.open.draft; size != d.Size() { // else it would make the draft replace what others write
+		err = d.Truncate(size)
+	}
+	if err == nil {
+		n.edited(size, 0, author)
+	}
+	return err
+}
+
+// dropPrivileges clears the bits that a write by an unprivileged user clears.
+func (t *FS) dropPrivileges(n *node) {
+	mode := n.known().Attr.Permissions().StatMode()
+	plain := mode &^ syscall.S_ISUID
+	if mode&syscall.S_IXGRP != 0 {
+		plain &^= syscall.S_ISGID
+	}
+	if plain != mode {
+		e, _ := t.Leader.SetAttr(t.writing, n.mount, n.inode, client.AttrChange{Mode: &plain}, client.XattrsAny) // without a leader, the commit fails too
+		t.did(e)
+		t.showPermissions(n, n.known())
+		t.dropAttr(n)
+	}
+}
+
+// failed answers a call of a draft that has failed.
+func (t *FS) failed(op string, n *node, err error) gofuse.Status {
+	return t.Faults.ChangeStatus(op, n.path(), err)
+}

@@ -1,0 +1,91 @@
+package treefs
+
+import (
+	"context"
+	"path"
+	"sync"
+	"time"
+
+	"millrace/client"
+	"millrace/fuse/internal/shared"
+	"millrace/internal/errs"
+	"millrace/internal/nspath"
+)
+
+// The kernel caches the names of a tree for a moment, in which another host may move them. The
+// leader's answers have present paths, which tell.
+
+// mayBeMisnamed reports whether the kernel may have come to n by a cached name that it has lost. p
+// is its present path; "" if it has none.
+func (t *FS) mayBeMisnamed(n *node, p string) bool {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return p != n.name && time.Now().Before(n.named) && p != t.moves.follow(n.name, n.nameSince)
+}
+
+// wasMovedOrRemoved is mayBeMisnamed for the leader's answer about n, which has the last path of
+// what was removed.
+func (t *FS) wasMovedOrRemoved(n *node, e *client.Entry) bool {
+	return t.mayBeMisnamed(n, e.Path) || e.Inode().Links == 0 && t.mayBeMisnamed(n, "")
+}
+
+// isGone reports whether a GETATTR has come by a name that the node has lost. One of an open file, or
+// of a directory that was only moved, may have come by a descriptor, for which nothing is repeated.
+func (t *FS) isGone(n *node, known, fresh *client.Entry) bool {
+	return (known == nil || known.Dir && fresh.Inode().Links == 0) && t.wasMovedOrRemoved(n, fresh)
+}
+
+// mayExist reports whether a name that a misnamed directory lacks may be at the path which the
+// kernel has in mind. If not, it is missing either way, and who makes it is sent back then: the
+// kernel repeats mkdir(2) and its like when they answer ESTALE, but not when their lookups do.
+func (t *FS) mayExist(ctx context.Context, dir *node, name string) bool {
+	dir.mu.Lock()
+	p := t.moves.follow(dir.name, dir.nameSince)
+	dir.misnamed = true
+	dir.mu.Unlock()
+	_, err := t.Client.Stat(ctx, shared.Join(p, name), client.StatOptions{})
+	return errs.KindOf(err) != errs.NotFound
+}
+
+// checkDir is errs.Stale if a thread is to look again before it makes a name.
+func (t *FS) checkDir(pid uint32, dir *node, name string) error {
+	dir.mu.Lock()
+	misnamed := dir.misnamed && time.Now().Before(dir.named)
+	if dir.mu.Unlock(); misnamed && t.Retries.ExpectOnce(pid, dir.id, name) {
+		return errs.Stale
+	}
+	return nil
+}
+
+// maxMoves bounds the moves that are remembered. Without one, a path is looked up again in vain.
+const maxMoves = 256
+
+// moves are this mount's last renames of directories, which the kernel knows of. It is safe for
+// concurrent use.
+type moves struct {
+	mu   sync.Mutex
+	last []move
+}
+
+type move struct {
+	from, to string
+	at       time.Time
+}
+
+func (m *moves) add(from, to string) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.last = append(m.last[max(len(m.last)+1-maxMoves, 0):], move{from, to, time.Now()})
+}
+
+// follow returns where the moves since a time have taken a path.
+func (m *moves) follow(p string, since time.Time) string {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for _, one := range m.last {
+		if rest, below := nspath.Rel(p, one.from); below && one.at.After(since) {
+			p = path.Join(one.to, rest)
+		}
+	}
+	return p
+}

@@ -1,0 +1,284 @@
+package treefs
+
+import (
+	"cmp"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"millrace/client"
+	"millrace/fuse/internal/fileattr"
+	"millrace/fuse/internal/kernel"
+	"millrace/internal/attr"
+)
+
+// treeBit is set in the IDs of the nodes of trees, unless one is the root of the mount.
+const treeBit = 1 << 63
+
+// node is what a node ID in a tree stands for: an inode, and while it is open, one version of
+// it. An open node is pinned to that version, or live: then it follows appends and this mount's
+// writes.
+type node struct {
+	id, mount, inode uint64
+	back             bool   // under write-back
+	lookups          uint64 // references that the kernel holds; guarded by the table's lock
+
+	// io is held to open, close or change the file, and shared by the reads of a live node. It is
+	// taken before all other locks.
+	io   sync.RWMutex
+	open *openInode // nil while nobody has it open
+	// oldPages has every open drop the kernel's pages, until a read shows that one of them has. An
+	// open may overtake the one that was answered before it.
+	oldPages atomic.Bool
+
+	mu        sync.Mutex
+	name      string // the path at which the kernel has it
+	nameSince time.Time
+	named     time.Time     // until when the kernel may go by that name
+	misnamed  bool          // a lookup has shown that it has another
+	latest    *client.Entry // nil for a regular file that is not open
+	version   *client.Entry // nil unless it is open; changed with io held too, as are the next two
+	live      bool
+	unsaved   *unsaved  // nil if all is committed
+	wanted    time.Time // until when a writer is on its way to it
+	told      uint64    // the version whose size the kernel was told last
+	retold    bool      // it was told another one before, and may not have taken the later answer
+	paged     uint64    // the version that the kernel's pages are of; 0: of none
+
+	// The permissions that the kernel was told last, the inode's ctime with them, and when that was.
+	shown               attr.Permissions
+	shownCTime, shownAt time.Time
+}
+
+// unsaved is how a file looks with what is not committed.
+type unsaved struct {
+	size, written       int64
+	atime, mtime, ctime time.Time // atime may be zero
+	since               time.Time
+}
+
+func (n *node) child(name string) client.Name {
+	return client.Name{Mount: n.mount, Dir: n.inode, Name: name}
+}
+
+func (n *node) path() string {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.name
+}
+
+func (n *node) known() *client.Entry {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.latest
+}
+
+// rename enters the path at which the kernel has n, and for how long it caches that. The lock is held.
+func (n *node) rename(p string, cached time.Duration) {
+	if n.name, n.nameSince, n.named, n.misnamed = p, time.Now(), (time.Time{}), false; cached > 0 {
+		n.named = n.nameSince.Add(cached + kernel.AttrGrace)
+	}
+}
+
+// learn enters an answer of the leader, unless a later one is known, and returns the latest. The
+// lock is held.
+func (n *node) learn(e *client.Entry) *client.Entry {
+	if old := n.latest; old != nil && (isNewer(old, e) || n.version != nil && e.Ticket == nil) { // as in a listing
+		return old
+	}
+	if n.version != nil || e.Inode().Type != fileattr.TypeFile {
+		n.latest = e
+	}
+	return e
+}
+
+// isNewer goes by the leader's time of the last change. Since that may be set back, it counts only
+// among recent answers.
+func isNewer(known, e *client.Entry) bool {
+	if known.Attr.CTime.Equal(e.Attr.CTime) || e.Asked.Sub(known.Asked) > cacheTimeout {
+		return known.Asked.After(e.Asked)
+	}
+	return known.Attr.CTime.After(e.Attr.CTime)
+}
+
+// touch enters that this mount has changed the name of child in a directory.
+func (n *node) touch(child *client.Entry) {
+	n.amend(func(e *client.Entry) {
+		if at := child.Attr.CTime; at.After(e.Attr.CTime) {
+			e.MTime, e.Attr.CTime = at, at
+		}
+	})
+	if child.Dir { // which counts among its links
+		n.expire()
+	}
+}
+
+// expire has the leader asked for the attributes of a directory.
+func (n *node) expire() { n.amend(func(e *client.Entry) { e.Asked = time.Time{} }) }
+
+func (n *node) amend(change func(*client.Entry)) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if n.latest != nil {
+		e := *n.latest
+		e.Attr = new(*e.Attr)
+		change(&e)
+		n.latest = &e
+	}
+}
+
+// follows reports whether an open node can go on to the version of e. The lock is held.
+func (n *node) follows(e *client.Entry) bool {
+	return n.live && e.Inode().Continues(n.version.Inode())
+}
+
+// isBehind reports whether n is open at a version that new opens are not to see. The lock is held.
+func (n *node) isBehind(e *client.Entry) bool {
+	return n.version != nil && e.Inode().Version > n.version.Inode().Version && !n.follows(e)
+}
+
+// view is a node as programs see it.
+type view struct {
+	client.Entry
+
+	bytes        int64
+	atime, ctime time.Time
+}
+
+// show enters an answer of the leader, and returns what the kernel is to be told.
+func (n *node) show(e *client.Entry) view {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	e = n.learn(e)
+	content := e
+	if n.isBehind(e) || n.version != nil && n.version.Inode().Version > e.Inode().Version {
+		content = n.version
+	}
+	v := view{Entry: *e, bytes: content.Inode().Bytes, atime: e.Attr.ATime, ctime: e.Attr.CTime}
+	n.retold = n.retold || n.told != content.Inode().Version
+	v.Size, v.MTime, n.told = content.Size, content.MTime, content.Inode().Version
+	if u := n.unsaved; u != nil {
+		v.Size, v.bytes, v.MTime, v.atime = u.size, min(u.size, v.bytes+u.written), u.mtime, cmp.Or(u.atime, v.atime)
+		if u.ctime.After(v.ctime) {
+			v.ctime = u.ctime
+		}
+	}
+	return v
+}
+
+// table are the nodes that the kernel has of trees. It is safe for concurrent use.
+type table struct {
+	root *node // nil unless the root of the mount is in a tree
+
+	mu      sync.RWMutex
+	last    uint64
+	byID    map[uint64]*node
+	current map[uint64]*node // what lookups find, by inode
+	writing map[*node]struct{}
+}
+
+func newTable(root *client.Entry) *table {
+	t := &table{last: treeBit, byID: map[uint64]*node{}, current: map[uint64]*node{}, writing: map[*node]struct{}{}}
+	if inode := root.Inode(); inode != nil && !root.WriteBack {
+		t.root = &node{id: kernel.RootID, mount: root.MountID, inode: inode.Number, name: root.Path, latest: root}
+	}
+	return t
+}
+
+// get returns nil for a node that is in no tree.
+func (t *table) get(id uint64) *node {
+	switch {
+	case id == kernel.RootID:
+		return t.root
+	case id&treeBit == 0:
+		return nil
+	}
+	t.mu.RLock()
+	defer t.mu.RUnlock()
+	return t.byID[id]
+}
+
+// of returns the node that lookups find of an inode; nil if the kernel has none.
+func (t *table) of(inode uint64) *node {
+	t.mu.RLock()
+	defer t.mu.RUnlock()
+	return t.current[inode]
+}
+
+func (t *table) len() int {
+	t.mu.RLock()
+	defer t.mu.RUnlock()
+	return len(t.byID)
+}
+
+// refer counts a reference of the kernel to the node for an entry, whose name it caches for a time.
+// toWrite wants one that can be opened for writing.
+func (t *table) refer(e *client.Entry, named time.Duration, toWrite bool) *node {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	n := t.current[e.Inode().Number]
+	if n != nil {
+		n.mu.Lock()
+		if n.unsaved == nil && n.isBehind(e) || toWrite && n.version != nil && !n.live {
+			n.mu.Unlock()
+			n = nil
+		}
+	}
+	if n == nil {
+		t.last++
+		n = &node{id: t.last, mount: e.MountID, inode: e.Inode().Number, back: e.WriteBack, told: e.Inode().Version}
+		t.byID[n.id], t.current[n.inode] = n, n
+		n.mu.Lock()
+	}
+	defer n.mu.Unlock()
+	n.lookups++
+	n.rename(e.Path, named)
+	if toWrite {
+		n.wanted = time.Now().Add(kernel.RetryTimeout)
+	}
+	return n
+}
+
+// retire has lookups find another node.
+func (t *table) retire(n *node) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.current[n.inode] == n {
+		delete(t.current, n.inode)
+	}
+}
+
+func (t *table) forget(n *node, count uint64) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if n.lookups -= min(count, n.lookups); n.lookups == 0 {
+		if delete(t.byID, n.id); t.current[n.inode] == n {
+			delete(t.current, n.inode)
+		}
+	}
+}
+
+// setWriting enters whether a node has a writer.
+func (t *table) setWriting(n *node, writing bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if writing {
+		t.writing[n] = struct{}{}
+	} else {
+		delete(t.writing, n)
+	}
+}
+
+// unsavedBefore returns the nodes with changes from before a time that are not committed.
+func (t *table) unsavedBefore(limit time.Time) (all []*node) {
+	t.mu.RLock()
+	defer t.mu.RUnlock()
+	for n := range t.writing {
+		n.mu.Lock()
+		if n.unsaved != nil && !n.unsaved.since.After(limit) {
+			all = append(all, n)
+		}
+		n.mu.Unlock()
+	}
+	return all
+}

@@ -1,0 +1,205 @@
+package treefs
+
+import (
+	"context"
+	"syscall"
+	"time"
+
+	gofuse "github.com/hanwen/go-fuse/v2/fuse"
+
+	"millrace/client"
+	"millrace/fuse/internal/kernel"
+	"millrace/fuse/internal/openfile"
+	"millrace/internal/errs"
+)
+
+// A file that is shorter than tailingSize and was changed within tailingAge may be a log that is
+// still written, so its readers follow appends. So do those of files that are changed under locks, which
+// move them to the newest version. But HDF5 takes flock(2) on all that it writes, so that kind counts
+// for short files alone.
+const (
+	tailingSize = 64 << 20
+	tailingAge  = time.Minute
+)
+
+// openInode is a node of a tree while it is open. The node's io guards it.
+type openInode struct {
+	count   int
+	backing openfile.Backing // of a pinned node
+
+	file  openfile.File // of a live node, at its version
+	draft *draft        // nil unless somebody has it open for writing
+}
+
+// Open asks the leader, so that it sees all that was closed before on any host.
+func (t *FS) Open(cancel <-chan struct{}, in *gofuse.OpenIn, out *gofuse.OpenOut) gofuse.Status {
+	n := t.nodes.get(in.NodeId)
+	ctx := t.Req.Context(cancel, in.Pid)
+	defer ctx.End()
+	o, why, status := t.open(ctx, n, &in.Caller, in.Flags)
+	if status == gofuse.OK {
+		t.handOver(o, why, out)
+	}
+	return status
+}
+
+// OpenToWrite implements dispatch.Changer.
+func (t *FS) OpenToWrite(cancel <-chan struct{}, in *gofuse.OpenIn, out *gofuse.OpenOut) gofuse.Status {
+	return t.Open(cancel, in, out)
+}
+
+// open opens a node at its newest version. If the node cannot show that, or has lost its name, the
+// thread is sent back to look the path up again. One that comes back takes what it finds.
+func (t *FS) open(ctx context.Context, n *node, by *gofuse.Caller, flags uint32) (*openFile, openfile.Reason, gofuse.Status) {
+	back := t.Retries.Arrived(by.Pid, n.path(), n.id)
+	stat := t.Leader.Stat
+	if n.back && kernel.Writes(flags) && !back { // else its version was checked when the thread was sent back
+		stat = t.Leader.StatToWrite
+	}
+	e, err := stat(ctx, n.inode)
+	if err == nil && !back && (t.wasMovedOrRemoved(n, e) || n.back && e.Inode().Links == 0) { // it may have left the tree for its object
+		err = errs.Stale
+	}
+	var o *openFile
+	var why openfile.Reason
+	if err == nil {
+		o, why, err = t.enter(ctx, n, e, by, flags, back)
+	}
+	if errs.KindOf(err) == errs.Stale {
+		t.Retries.Expect(by.Pid, n.path(), kernel.Writes(flags))
+	}
+	return o, why, t.status("open", n, err)
+}
+
+// enter counts an open of a node, whose newest version e has. It is errs.Stale if lookups have to
+// find another node for that, unless the caller insists.
+func (t *FS) enter(ctx context.Context, n *node, e *client.Entry, by *gofuse.Caller, flags uint32, insist bool) (*openFile, openfile.Reason, error) {
+	o := &openFile{fs: t, node: n, path: n.path(), opener: by.Pid}
+	o.Ops, o.Writes, o.Flushes = o, kernel.Writes(flags), e.Inode().RangeLocked || e.Inode().Flocked
+	if o.Writes && !e.Writable {
+		return nil, "", errs.ReadOnly
+	}
+	var fence uint64
+	var err error
+	if flags&syscall.O_TRUNC != 0 { // no other open changes the file
+		if fence, err = t.fence(by.Pid); err != nil {
+			return nil, "", err
+		}
+	}
+	n.io.Lock()
+	defer n.io.Unlock()
+	if own, ok := t.committed.Peek(n.inode); ok && own.Asked.After(e.Asked) && own.Inode().Version > e.Inode().Version {
+		e = own
+	}
+	if !t.fits(n, e, o.Writes) && !insist {
+		t.nodes.retire(n)
+		return nil, "", errs.Stale
+	}
+	if n.open == nil && n.begin(e, o.Writes) {
+		n.oldPages.Store(true)
+	}
+	o.DropPages = n.oldPages.Load()
+	o.Size = n.version.Size
+	n.open.count++
+	why := openfile.Following
+	switch {
+	case n.live:
+		err = t.enterLive(o, by, flags, fence) //nolint:contextcheck // the writer outlasts the request
+	case o.Writes: // it is opened by a descriptor in /proc
+		err = errs.E(errs.Busy, "", "", nil).WithHint("open it by its name to write it")
+	default:
+		why, err = t.enterPinned(ctx, o)
+	}
+	if err != nil {
+		t.leaveLocked(o)
+		t.Files.CloseFile(&o.Handle)
+		return nil, "", err
+	}
+	o.backing = n.open.backing
+	if n.hasOldSize() {
+		t.dropAttr(n)
+	}
+	return o, why, nil
+}
+
+// fits reports whether a node can be opened at the version of e. One that lookups do not find any
+// more cannot: two nodes would have two drafts. io is held.
+func (t *FS) fits(n *node, e *client.Entry, toWrite bool) bool {
+	return (n.open == nil || t.catchUp(n, e) && (n.live || !toWrite)) && t.nodes.of(n.inode) == n
+}
+
+// begin opens a node that nobody has open, and reports whether the kernel's pages may be of another
+// version. io is held.
+func (n *node) begin(e *client.Entry, toWrite bool) (otherPages bool) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.open, n.version, n.latest = &openInode{}, e, e
+	n.live = toWrite || time.Now().Before(n.wanted) || isTailed(e)
+	otherPages, n.paged = n.paged != e.Inode().Version, e.Inode().Version
+	return otherPages
+}
+
+func isTailed(e *client.Entry) bool {
+	return e.Inode().RangeLocked || e.Size < tailingSize && (e.Inode().Flocked || time.Since(e.MTime) < tailingAge)
+}
+
+func (t *FS) enterPinned(ctx context.Context, o *openFile) (why openfile.Reason, err error) {
+	n, pass := o.node, &t.Files.Passthrough
+	if o.File, err = t.OpenEntry(ctx, n.version); err != nil {
+		return "", err
+	}
+	switch off := pass.Off(); {
+	case n.open.backing.IsSet():
+		return openfile.PassedOn, nil
+	case off != "":
+		return off, nil
+	case n.open.count > 1:
+		return openfile.OpenBefore, nil
+	}
+	d, why := pass.Descriptor(ctx, n.version, o.File, true)
+	if d == nil {
+		t.Files.NotLocal(&o.Handle)
+	} else if n.open.backing = pass.Register(d, &why); !n.open.backing.IsSet() {
+		_ = d.Close() // nothing was written
+	}
+	return why, nil
+}
+
+func (t *FS) handOver(o *openFile, why openfile.Reason, out *gofuse.OpenOut) {
+	if o.Writes {
+		t.Files.HandOverWriter(&o.Handle, out)
+	} else {
+		t.Files.HandOverReader(&o.Handle, o.backing, why, out)
+	}
+}
+
+// leave takes an open back. The last writer's commits what is left.
+func (t *FS) leave(o *openFile) {
+	o.node.io.Lock()
+	defer o.node.io.Unlock()
+	if t.leaveLocked(o); o.borrowed {
+		t.borrowed.Add(-1)
+		t.nodes.forget(o.node, 1)
+	}
+}
+
+func (t *FS) leaveLocked(o *openFile) {
+	n := o.node
+	open := n.open
+	if open.count--; o.Writes && open.draft != nil {
+		t.leaveDraft(n)
+	}
+	if open.count > 0 {
+		return
+	}
+	t.Files.Passthrough.Release(open.backing)
+	if open.file != nil {
+		_ = open.file.Close() // it was only read
+	}
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if n.paged != n.version.Inode().Version {
+		n.paged = 0
+	}
+	n.open, n.version, n.latest, n.live = nil, nil, nil, false
+}
