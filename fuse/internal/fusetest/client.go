@@ -35,7 +35,7 @@ type Client struct {
 	Capacity            atomic.Int64 // of the workers' caches
 	Placed              atomic.Int64 // reads whose bytes are in filling
 	Lent                atomic.Int64 // loans that are not released
-	loans               sync.Pool    // of *fakeLoan
+	loans               sync.Pool    // of *loan
 
 	filling openfile.Descriptor // of a local file that is not whole; nil if there is none
 

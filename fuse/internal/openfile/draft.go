@@ -17,7 +17,7 @@ const (
 	Nobody
 )
 
-// maxAuthors bounds the lock owners that a draft tells apart.
+// maxAuthors bounds the lock owners that a draft tells apart. Beyond it, each close commits.
 const maxAuthors = 1024
 
 // Draft is the one writer that all descriptors of a node share. It knows whose changes are not committed,

@@ -15,7 +15,7 @@ import (
 )
 
 // A file that is left empty, such as a marker or a lock, must be in the under-store when
-// close returns, like any other. But `echo hi > t` closes an empty file, too, before it
+// close returns, like any other. But `echo hi > f` closes an empty file, too, before it
 // writes by a copy of the descriptor. The requests are the same, and /proc tells the two
 // apart. Where it does not, RELEASE commits a moment later.
 

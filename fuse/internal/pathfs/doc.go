@@ -17,8 +17,9 @@
 // # Write-back
 //
 // Directories, and the files that only the under-store has, are path nodes, so they cost what they cost
-// elsewhere. The other files are nodes of package treefs, which lookups and listings by path find
-// (backnodes.go). Back turns the changes of path nodes into operations of the tree (back.go, backnames.go).
+// elsewhere. The other files are nodes of package treefs, which lookups and listings by path find. Back turns
+// the changes of path nodes into operations of the tree (back.go, backnames.go), and the nodes follow
+// their objects there (backnodes.go).
 //
 // # Invariants
 //

@@ -30,7 +30,10 @@ func TestFirstOpenReads(t *testing.T) {
 	buf := make([]byte, 64<<10)
 	for _, off := range []uint64{0, 64 << 10} {
 		res, st := f.raw.Read(nil, &gofuse.ReadIn{Fh: o.Fh, Offset: off, Size: 64 << 10}, buf)
-		if b, _ := res.Bytes(buf); st != gofuse.OK || !bytes.Equal(b, c.BytesOf("/x")[off:min(off+64<<10, 100_000)]) {
+		if st != gofuse.OK {
+			t.Fatal(st)
+		}
+		if b, st := res.Bytes(buf); !bytes.Equal(b, c.BytesOf("/x")[off:min(off+64<<10, 100_000)]) {
 			t.Error("other bytes ", st)
 		}
 		res.Done()

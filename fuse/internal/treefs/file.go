@@ -20,7 +20,10 @@ type openFile struct {
 
 // opened returns the descriptor by which attributes are set; nil if they are set by name, or it is of a path node.
 func (t *FS) opened(in *gofuse.SetAttrIn) (o *openFile) {
-	if h, ok := t.Files.Get(in.Fh); ok && in.Valid&gofuse.FATTR_FH != 0 {
+	if in.Valid&gofuse.FATTR_FH == 0 {
+		return nil
+	}
+	if h, ok := t.Files.Get(in.Fh); ok {
 		o, _ = h.Ops.(*openFile)
 	}
 	return o

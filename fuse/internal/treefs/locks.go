@@ -72,7 +72,7 @@ func (t *FS) Changing(pid uint32) *client.Trees {
 	return t.Leader
 }
 
-// fence is changing for bytes: it returns what Writer.Fence is to get. It looks at /proc, which may
+// fence is Changing for bytes: it returns what Writer.Fence is to get. It looks at /proc, which may
 // wait for a close, so the caller does not hold io.
 func (t *FS) fence(pid uint32) (session uint64, _ error) {
 	session, lost := t.Locks.Fence(pid)

@@ -166,7 +166,7 @@ func (n *node) show(e *client.Entry) view {
 	return v
 }
 
-// table are the nodes that the kernel has of trees. It is safe for concurrent use.
+// table holds the nodes that the kernel has of trees. It is safe for concurrent use.
 type table struct {
 	root *node // nil unless the root of the mount is in a tree
 
