@@ -2,7 +2,6 @@ package replica
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"sync"
 	"time"
@@ -45,11 +44,8 @@ func (r *Replica) beginTerm(ctx context.Context, l Leader) (stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	var wg sync.WaitGroup
 	wg.Go(func() {
-		if err := r.establish(ctx); err != nil {
-			if ctx.Err() == nil {
-				r.Log.Warn("leadership was not established", "error", err)
-			}
-			return
+		if r.establish(ctx) != nil {
+			return // the term has ended
 		}
 		r.Log.Info("leading", "master", r.ID(), "cluster", r.State().ClusterID)
 		l.Prepare()
@@ -65,12 +61,13 @@ func (r *Replica) beginTerm(ctx context.Context, l Leader) (stop func()) {
 	}
 }
 
-// establish makes an elected master ready to serve. It retries, since a leader that cannot
-// serve blocks the others.
+// establish makes an elected master ready to serve. It retries until the term ends, since a leader that
+// cannot serve blocks the others. errs.NotLeader does not mean that the term has ended: it is also the
+// answer during a transfer of the leadership, which may fail.
 func (r *Replica) establish(ctx context.Context) error {
 	for {
 		err := r.tryEstablish(ctx)
-		if err == nil || ctx.Err() != nil || errors.Is(err, errs.NotLeader) {
+		if err == nil || ctx.Err() != nil {
 			return err
 		}
 		r.Log.Warn("leadership is not established yet", "error", err)
