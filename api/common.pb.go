@@ -1380,6 +1380,9 @@ type Inode struct {
 	HasXattrs     bool                   `protobuf:"varint,16,opt,name=has_xattrs,json=hasXattrs,proto3" json:"has_xattrs,omitempty"`
 	Provisional   bool                   `protobuf:"varint,17,opt,name=provisional,proto3" json:"provisional,omitempty"`
 	Etag          string                 `protobuf:"bytes,18,opt,name=etag,proto3" json:"etag,omitempty"`
+	Edited        bool                   `protobuf:"varint,19,opt,name=edited,proto3" json:"edited,omitempty"`
+	Unclosed      bool                   `protobuf:"varint,20,opt,name=unclosed,proto3" json:"unclosed,omitempty"`
+	Truncation    uint64                 `protobuf:"varint,21,opt,name=truncation,proto3" json:"truncation,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1540,6 +1543,80 @@ func (x *Inode) GetEtag() string {
 	return ""
 }
 
+func (x *Inode) GetEdited() bool {
+	if x != nil {
+		return x.Edited
+	}
+	return false
+}
+
+func (x *Inode) GetUnclosed() bool {
+	if x != nil {
+		return x.Unclosed
+	}
+	return false
+}
+
+func (x *Inode) GetTruncation() uint64 {
+	if x != nil {
+		return x.Truncation
+	}
+	return 0
+}
+
+// Truncation is an O_TRUNC that was pending when it was made; see cachemaster/tree/truncations.go.
+type Truncation struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
+	Session       uint64                 `protobuf:"varint,2,opt,name=session,proto3" json:"session,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Truncation) Reset() {
+	*x = Truncation{}
+	mi := &file_common_proto_msgTypes[14]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Truncation) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Truncation) ProtoMessage() {}
+
+func (x *Truncation) ProtoReflect() protoreflect.Message {
+	mi := &file_common_proto_msgTypes[14]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Truncation.ProtoReflect.Descriptor instead.
+func (*Truncation) Descriptor() ([]byte, []int) {
+	return file_common_proto_rawDescGZIP(), []int{14}
+}
+
+func (x *Truncation) GetId() uint64 {
+	if x != nil {
+		return x.Id
+	}
+	return 0
+}
+
+func (x *Truncation) GetSession() uint64 {
+	if x != nil {
+		return x.Session
+	}
+	return 0
+}
+
 // ClientUpload is what a native file keeps of its upload by an S3 client, until its bytes change.
 type ClientUpload struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1551,7 +1628,7 @@ type ClientUpload struct {
 
 func (x *ClientUpload) Reset() {
 	*x = ClientUpload{}
-	mi := &file_common_proto_msgTypes[14]
+	mi := &file_common_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1563,7 +1640,7 @@ func (x *ClientUpload) String() string {
 func (*ClientUpload) ProtoMessage() {}
 
 func (x *ClientUpload) ProtoReflect() protoreflect.Message {
-	mi := &file_common_proto_msgTypes[14]
+	mi := &file_common_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1576,7 +1653,7 @@ func (x *ClientUpload) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClientUpload.ProtoReflect.Descriptor instead.
 func (*ClientUpload) Descriptor() ([]byte, []int) {
-	return file_common_proto_rawDescGZIP(), []int{14}
+	return file_common_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *ClientUpload) GetEtag() string {
@@ -1605,7 +1682,7 @@ type ClientParts struct {
 
 func (x *ClientParts) Reset() {
 	*x = ClientParts{}
-	mi := &file_common_proto_msgTypes[15]
+	mi := &file_common_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1617,7 +1694,7 @@ func (x *ClientParts) String() string {
 func (*ClientParts) ProtoMessage() {}
 
 func (x *ClientParts) ProtoReflect() protoreflect.Message {
-	mi := &file_common_proto_msgTypes[15]
+	mi := &file_common_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1630,7 +1707,7 @@ func (x *ClientParts) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClientParts.ProtoReflect.Descriptor instead.
 func (*ClientParts) Descriptor() ([]byte, []int) {
-	return file_common_proto_rawDescGZIP(), []int{15}
+	return file_common_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *ClientParts) GetSizes() []int64 {
@@ -1672,7 +1749,7 @@ type AttrChange struct {
 
 func (x *AttrChange) Reset() {
 	*x = AttrChange{}
-	mi := &file_common_proto_msgTypes[16]
+	mi := &file_common_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1684,7 +1761,7 @@ func (x *AttrChange) String() string {
 func (*AttrChange) ProtoMessage() {}
 
 func (x *AttrChange) ProtoReflect() protoreflect.Message {
-	mi := &file_common_proto_msgTypes[16]
+	mi := &file_common_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1697,7 +1774,7 @@ func (x *AttrChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttrChange.ProtoReflect.Descriptor instead.
 func (*AttrChange) Descriptor() ([]byte, []int) {
-	return file_common_proto_rawDescGZIP(), []int{16}
+	return file_common_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *AttrChange) GetMode() uint32 {
@@ -1774,7 +1851,7 @@ type Xattr struct {
 
 func (x *Xattr) Reset() {
 	*x = Xattr{}
-	mi := &file_common_proto_msgTypes[17]
+	mi := &file_common_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1786,7 +1863,7 @@ func (x *Xattr) String() string {
 func (*Xattr) ProtoMessage() {}
 
 func (x *Xattr) ProtoReflect() protoreflect.Message {
-	mi := &file_common_proto_msgTypes[17]
+	mi := &file_common_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1799,7 +1876,7 @@ func (x *Xattr) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Xattr.ProtoReflect.Descriptor instead.
 func (*Xattr) Descriptor() ([]byte, []int) {
-	return file_common_proto_rawDescGZIP(), []int{17}
+	return file_common_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *Xattr) GetName() []byte {
@@ -1832,7 +1909,7 @@ type S3Request struct {
 
 func (x *S3Request) Reset() {
 	*x = S3Request{}
-	mi := &file_common_proto_msgTypes[18]
+	mi := &file_common_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1844,7 +1921,7 @@ func (x *S3Request) String() string {
 func (*S3Request) ProtoMessage() {}
 
 func (x *S3Request) ProtoReflect() protoreflect.Message {
-	mi := &file_common_proto_msgTypes[18]
+	mi := &file_common_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1857,7 +1934,7 @@ func (x *S3Request) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use S3Request.ProtoReflect.Descriptor instead.
 func (*S3Request) Descriptor() ([]byte, []int) {
-	return file_common_proto_rawDescGZIP(), []int{18}
+	return file_common_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *S3Request) GetOp() string {
@@ -1923,7 +2000,7 @@ type S3Reply struct {
 
 func (x *S3Reply) Reset() {
 	*x = S3Reply{}
-	mi := &file_common_proto_msgTypes[19]
+	mi := &file_common_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1935,7 +2012,7 @@ func (x *S3Reply) String() string {
 func (*S3Reply) ProtoMessage() {}
 
 func (x *S3Reply) ProtoReflect() protoreflect.Message {
-	mi := &file_common_proto_msgTypes[19]
+	mi := &file_common_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1948,7 +2025,7 @@ func (x *S3Reply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use S3Reply.ProtoReflect.Descriptor instead.
 func (*S3Reply) Descriptor() ([]byte, []int) {
-	return file_common_proto_rawDescGZIP(), []int{19}
+	return file_common_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *S3Reply) GetStatus() uint32 {
@@ -2133,7 +2210,7 @@ const file_common_proto_rawDesc = "" +
 	"\vdefault_acl\x18\f \x01(\fR\n" +
 	"defaultAcl\x12\x1d\n" +
 	"\n" +
-	"keeps_acls\x18\r \x01(\bR\tkeepsAcls\"\xd5\x03\n" +
+	"keeps_acls\x18\r \x01(\bR\tkeepsAcls\"\xa9\x04\n" +
 	"\x05Inode\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12\x12\n" +
 	"\x04type\x18\x02 \x01(\rR\x04type\x12\x14\n" +
@@ -2155,7 +2232,16 @@ const file_common_proto_rawDesc = "" +
 	"\n" +
 	"has_xattrs\x18\x10 \x01(\bR\thasXattrs\x12 \n" +
 	"\vprovisional\x18\x11 \x01(\bR\vprovisional\x12\x12\n" +
-	"\x04etag\x18\x12 \x01(\tR\x04etag\"R\n" +
+	"\x04etag\x18\x12 \x01(\tR\x04etag\x12\x16\n" +
+	"\x06edited\x18\x13 \x01(\bR\x06edited\x12\x1a\n" +
+	"\bunclosed\x18\x14 \x01(\bR\bunclosed\x12\x1e\n" +
+	"\n" +
+	"truncation\x18\x15 \x01(\x04R\n" +
+	"truncation\"6\n" +
+	"\n" +
+	"Truncation\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x18\n" +
+	"\asession\x18\x02 \x01(\x04R\asession\"R\n" +
 	"\fClientUpload\x12\x12\n" +
 	"\x04etag\x18\x01 \x01(\tR\x04etag\x12.\n" +
 	"\x05parts\x18\x02 \x01(\v2\x18.millrace.v1.ClientPartsR\x05parts\"_\n" +
@@ -2230,7 +2316,7 @@ func file_common_proto_rawDescGZIP() []byte {
 }
 
 var file_common_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_common_proto_msgTypes = make([]protoimpl.MessageInfo, 25)
+var file_common_proto_msgTypes = make([]protoimpl.MessageInfo, 26)
 var file_common_proto_goTypes = []any{
 	(FileType)(0),           // 0: millrace.v1.FileType
 	(*Entry)(nil),           // 1: millrace.v1.Entry
@@ -2247,33 +2333,34 @@ var file_common_proto_goTypes = []any{
 	(*ErrorDetail)(nil),     // 12: millrace.v1.ErrorDetail
 	(*Attr)(nil),            // 13: millrace.v1.Attr
 	(*Inode)(nil),           // 14: millrace.v1.Inode
-	(*ClientUpload)(nil),    // 15: millrace.v1.ClientUpload
-	(*ClientParts)(nil),     // 16: millrace.v1.ClientParts
-	(*AttrChange)(nil),      // 17: millrace.v1.AttrChange
-	(*Xattr)(nil),           // 18: millrace.v1.Xattr
-	(*S3Request)(nil),       // 19: millrace.v1.S3Request
-	(*S3Reply)(nil),         // 20: millrace.v1.S3Reply
-	nil,                     // 21: millrace.v1.UFSMount.OptionsEntry
-	nil,                     // 22: millrace.v1.Counters.UfsRequestsEntry
-	nil,                     // 23: millrace.v1.S3Request.QueryEntry
-	nil,                     // 24: millrace.v1.S3Request.HeaderEntry
-	nil,                     // 25: millrace.v1.S3Reply.HeaderEntry
+	(*Truncation)(nil),      // 15: millrace.v1.Truncation
+	(*ClientUpload)(nil),    // 16: millrace.v1.ClientUpload
+	(*ClientParts)(nil),     // 17: millrace.v1.ClientParts
+	(*AttrChange)(nil),      // 18: millrace.v1.AttrChange
+	(*Xattr)(nil),           // 19: millrace.v1.Xattr
+	(*S3Request)(nil),       // 20: millrace.v1.S3Request
+	(*S3Reply)(nil),         // 21: millrace.v1.S3Reply
+	nil,                     // 22: millrace.v1.UFSMount.OptionsEntry
+	nil,                     // 23: millrace.v1.Counters.UfsRequestsEntry
+	nil,                     // 24: millrace.v1.S3Request.QueryEntry
+	nil,                     // 25: millrace.v1.S3Request.HeaderEntry
+	nil,                     // 26: millrace.v1.S3Reply.HeaderEntry
 }
 var file_common_proto_depIdxs = []int32{
 	0,  // 0: millrace.v1.Entry.type:type_name -> millrace.v1.FileType
 	13, // 1: millrace.v1.Entry.attr:type_name -> millrace.v1.Attr
-	21, // 2: millrace.v1.UFSMount.options:type_name -> millrace.v1.UFSMount.OptionsEntry
+	22, // 2: millrace.v1.UFSMount.options:type_name -> millrace.v1.UFSMount.OptionsEntry
 	2,  // 3: millrace.v1.Mounts.mounts:type_name -> millrace.v1.UFSMount
 	4,  // 4: millrace.v1.Placement.workers:type_name -> millrace.v1.PlacedWorker
 	8,  // 5: millrace.v1.WorkerInfo.addresses:type_name -> millrace.v1.WorkerAddresses
 	6,  // 6: millrace.v1.WorkerInfo.tiers:type_name -> millrace.v1.Tier
-	22, // 7: millrace.v1.Counters.ufs_requests:type_name -> millrace.v1.Counters.UfsRequestsEntry
+	23, // 7: millrace.v1.Counters.ufs_requests:type_name -> millrace.v1.Counters.UfsRequestsEntry
 	14, // 8: millrace.v1.Attr.inode:type_name -> millrace.v1.Inode
-	16, // 9: millrace.v1.ClientUpload.parts:type_name -> millrace.v1.ClientParts
-	18, // 10: millrace.v1.AttrChange.xattrs:type_name -> millrace.v1.Xattr
-	23, // 11: millrace.v1.S3Request.query:type_name -> millrace.v1.S3Request.QueryEntry
-	24, // 12: millrace.v1.S3Request.header:type_name -> millrace.v1.S3Request.HeaderEntry
-	25, // 13: millrace.v1.S3Reply.header:type_name -> millrace.v1.S3Reply.HeaderEntry
+	17, // 9: millrace.v1.ClientUpload.parts:type_name -> millrace.v1.ClientParts
+	19, // 10: millrace.v1.AttrChange.xattrs:type_name -> millrace.v1.Xattr
+	24, // 11: millrace.v1.S3Request.query:type_name -> millrace.v1.S3Request.QueryEntry
+	25, // 12: millrace.v1.S3Request.header:type_name -> millrace.v1.S3Request.HeaderEntry
+	26, // 13: millrace.v1.S3Reply.header:type_name -> millrace.v1.S3Reply.HeaderEntry
 	14, // [14:14] is the sub-list for method output_type
 	14, // [14:14] is the sub-list for method input_type
 	14, // [14:14] is the sub-list for extension type_name
@@ -2287,15 +2374,15 @@ func file_common_proto_init() {
 		return
 	}
 	file_common_proto_msgTypes[10].OneofWrappers = []any{}
-	file_common_proto_msgTypes[16].OneofWrappers = []any{}
 	file_common_proto_msgTypes[17].OneofWrappers = []any{}
+	file_common_proto_msgTypes[18].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_common_proto_rawDesc), len(file_common_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   25,
+			NumMessages:   26,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

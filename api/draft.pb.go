@@ -317,17 +317,23 @@ type DraftCommit struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Unix time by the worker's clock after which the commit is given up, unless it was
 	// repeated with a later one. So none is begun that its writer takes for failed.
-	UntilMs       int64         `protobuf:"varint,1,opt,name=until_ms,json=untilMs,proto3" json:"until_ms,omitempty"`
-	Strict        bool          `protobuf:"varint,2,opt,name=strict,proto3" json:"strict,omitempty"` // only the version of tag may be replaced
-	Attr          *AttrChange   `protobuf:"bytes,3,opt,name=attr,proto3" json:"attr,omitempty"`
-	Pieces        []int64       `protobuf:"varint,4,rep,packed,name=pieces,proto3" json:"pieces,omitempty"` // offset and length of each; none: the draft as it is
-	Repeated      bool          `protobuf:"varint,5,opt,name=repeated,proto3" json:"repeated,omitempty"`    // an earlier request may have arrived
-	Part          *S3Request    `protobuf:"bytes,6,opt,name=part,proto3" json:"part,omitempty"`             // of DRAFT_OP_COMMIT_PART; its path is not used
-	Fence         uint64        `protobuf:"varint,7,opt,name=fence,proto3" json:"fence,omitempty"`          // as in TreeOp
-	Subscriber    string        `protobuf:"bytes,8,opt,name=subscriber,proto3" json:"subscriber,omitempty"` // as in StatRequest
-	Open          bool          `protobuf:"varint,9,opt,name=open,proto3" json:"open,omitempty"`            // as in TreeCommit
-	Exclusive     bool          `protobuf:"varint,10,opt,name=exclusive,proto3" json:"exclusive,omitempty"` // strict also holds for a commit by inode, which is otherwise merged
-	Upload        *ClientUpload `protobuf:"bytes,11,opt,name=upload,proto3" json:"upload,omitempty"`        // as in TreeCommit
+	UntilMs    int64         `protobuf:"varint,1,opt,name=until_ms,json=untilMs,proto3" json:"until_ms,omitempty"`
+	Strict     bool          `protobuf:"varint,2,opt,name=strict,proto3" json:"strict,omitempty"` // only the version of tag may be replaced
+	Attr       *AttrChange   `protobuf:"bytes,3,opt,name=attr,proto3" json:"attr,omitempty"`
+	Pieces     []int64       `protobuf:"varint,4,rep,packed,name=pieces,proto3" json:"pieces,omitempty"` // offset and length of each; none: the draft as it is
+	Repeated   bool          `protobuf:"varint,5,opt,name=repeated,proto3" json:"repeated,omitempty"`    // an earlier request may have arrived
+	Part       *S3Request    `protobuf:"bytes,6,opt,name=part,proto3" json:"part,omitempty"`             // of DRAFT_OP_COMMIT_PART; its path is not used
+	Fence      uint64        `protobuf:"varint,7,opt,name=fence,proto3" json:"fence,omitempty"`          // as in TreeOp
+	Subscriber string        `protobuf:"bytes,8,opt,name=subscriber,proto3" json:"subscriber,omitempty"` // as in StatRequest
+	Open       bool          `protobuf:"varint,9,opt,name=open,proto3" json:"open,omitempty"`            // as in TreeCommit
+	Exclusive  bool          `protobuf:"varint,10,opt,name=exclusive,proto3" json:"exclusive,omitempty"` // strict also holds for a commit by inode, which is otherwise merged
+	Upload     *ClientUpload `protobuf:"bytes,11,opt,name=upload,proto3" json:"upload,omitempty"`        // as in TreeCommit
+	Retain     bool          `protobuf:"varint,12,opt,name=retain,proto3" json:"retain,omitempty"`       // the draft is to stay if there is no space for the commit
+	// As in TreeCommit:
+	Sequel        bool        `protobuf:"varint,13,opt,name=sequel,proto3" json:"sequel,omitempty"`
+	Unclosed      bool        `protobuf:"varint,14,opt,name=unclosed,proto3" json:"unclosed,omitempty"`
+	Truncation    *Truncation `protobuf:"bytes,15,opt,name=truncation,proto3" json:"truncation,omitempty"`
+	Aside         bool        `protobuf:"varint,16,opt,name=aside,proto3" json:"aside,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -439,6 +445,41 @@ func (x *DraftCommit) GetUpload() *ClientUpload {
 	return nil
 }
 
+func (x *DraftCommit) GetRetain() bool {
+	if x != nil {
+		return x.Retain
+	}
+	return false
+}
+
+func (x *DraftCommit) GetSequel() bool {
+	if x != nil {
+		return x.Sequel
+	}
+	return false
+}
+
+func (x *DraftCommit) GetUnclosed() bool {
+	if x != nil {
+		return x.Unclosed
+	}
+	return false
+}
+
+func (x *DraftCommit) GetTruncation() *Truncation {
+	if x != nil {
+		return x.Truncation
+	}
+	return nil
+}
+
+func (x *DraftCommit) GetAside() bool {
+	if x != nil {
+		return x.Aside
+	}
+	return false
+}
+
 // DraftReply answers a DraftRequest.
 type DraftReply struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -451,6 +492,7 @@ type DraftReply struct {
 	Recovery      []*RecoveryFile        `protobuf:"bytes,7,rep,name=recovery,proto3" json:"recovery,omitempty"`         // of a list
 	Part          *S3Reply               `protobuf:"bytes,8,opt,name=part,proto3" json:"part,omitempty"`                 // of DRAFT_OP_COMMIT_PART
 	Outgrown      bool                   `protobuf:"varint,9,opt,name=outgrown,proto3" json:"outgrown,omitempty"`        // under write-back, the file does not fit on the workers' disks: each commit stores all of it
+	Retained      bool                   `protobuf:"varint,10,opt,name=retained,proto3" json:"retained,omitempty"`       // the draft outlasts this failure of its commit, which takes the number of a change
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -544,6 +586,13 @@ func (x *DraftReply) GetPart() *S3Reply {
 func (x *DraftReply) GetOutgrown() bool {
 	if x != nil {
 		return x.Outgrown
+	}
+	return false
+}
+
+func (x *DraftReply) GetRetained() bool {
+	if x != nil {
+		return x.Retained
 	}
 	return false
 }
@@ -683,7 +732,7 @@ const file_draft_proto_rawDesc = "" +
 	"\x04user\x18\x16 \x01(\tR\x04user\x1a:\n" +
 	"\fHeadersEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01\"\xe8\x02\n" +
+	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01\"\x83\x04\n" +
 	"\vDraftCommit\x12\x19\n" +
 	"\buntil_ms\x18\x01 \x01(\x03R\auntilMs\x12\x16\n" +
 	"\x06strict\x18\x02 \x01(\bR\x06strict\x12+\n" +
@@ -698,7 +747,14 @@ const file_draft_proto_rawDesc = "" +
 	"\x04open\x18\t \x01(\bR\x04open\x12\x1c\n" +
 	"\texclusive\x18\n" +
 	" \x01(\bR\texclusive\x121\n" +
-	"\x06upload\x18\v \x01(\v2\x19.millrace.v1.ClientUploadR\x06upload\"\xa6\x02\n" +
+	"\x06upload\x18\v \x01(\v2\x19.millrace.v1.ClientUploadR\x06upload\x12\x16\n" +
+	"\x06retain\x18\f \x01(\bR\x06retain\x12\x16\n" +
+	"\x06sequel\x18\r \x01(\bR\x06sequel\x12\x1a\n" +
+	"\bunclosed\x18\x0e \x01(\bR\bunclosed\x127\n" +
+	"\n" +
+	"truncation\x18\x0f \x01(\v2\x17.millrace.v1.TruncationR\n" +
+	"truncation\x12\x14\n" +
+	"\x05aside\x18\x10 \x01(\bR\x05aside\"\xc2\x02\n" +
 	"\n" +
 	"DraftReply\x12\x15\n" +
 	"\x06now_ms\x18\x01 \x01(\x03R\x05nowMs\x12\x18\n" +
@@ -709,7 +765,9 @@ const file_draft_proto_rawDesc = "" +
 	"\x05entry\x18\x06 \x01(\v2\x12.millrace.v1.EntryR\x05entry\x125\n" +
 	"\brecovery\x18\a \x03(\v2\x19.millrace.v1.RecoveryFileR\brecovery\x12(\n" +
 	"\x04part\x18\b \x01(\v2\x14.millrace.v1.S3ReplyR\x04part\x12\x1a\n" +
-	"\boutgrown\x18\t \x01(\bR\boutgrown\"\xbe\x01\n" +
+	"\boutgrown\x18\t \x01(\bR\boutgrown\x12\x1a\n" +
+	"\bretained\x18\n" +
+	" \x01(\bR\bretained\"\xbe\x01\n" +
 	"\fRecoveryFile\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04path\x18\x02 \x01(\fR\x04path\x12\x12\n" +
@@ -754,8 +812,9 @@ var file_draft_proto_goTypes = []any{
 	(*AttrChange)(nil),   // 6: millrace.v1.AttrChange
 	(*S3Request)(nil),    // 7: millrace.v1.S3Request
 	(*ClientUpload)(nil), // 8: millrace.v1.ClientUpload
-	(*Entry)(nil),        // 9: millrace.v1.Entry
-	(*S3Reply)(nil),      // 10: millrace.v1.S3Reply
+	(*Truncation)(nil),   // 9: millrace.v1.Truncation
+	(*Entry)(nil),        // 10: millrace.v1.Entry
+	(*S3Reply)(nil),      // 11: millrace.v1.S3Reply
 }
 var file_draft_proto_depIdxs = []int32{
 	0,  // 0: millrace.v1.DraftRequest.op:type_name -> millrace.v1.DraftOp
@@ -765,14 +824,15 @@ var file_draft_proto_depIdxs = []int32{
 	6,  // 4: millrace.v1.DraftCommit.attr:type_name -> millrace.v1.AttrChange
 	7,  // 5: millrace.v1.DraftCommit.part:type_name -> millrace.v1.S3Request
 	8,  // 6: millrace.v1.DraftCommit.upload:type_name -> millrace.v1.ClientUpload
-	9,  // 7: millrace.v1.DraftReply.entry:type_name -> millrace.v1.Entry
-	4,  // 8: millrace.v1.DraftReply.recovery:type_name -> millrace.v1.RecoveryFile
-	10, // 9: millrace.v1.DraftReply.part:type_name -> millrace.v1.S3Reply
-	10, // [10:10] is the sub-list for method output_type
-	10, // [10:10] is the sub-list for method input_type
-	10, // [10:10] is the sub-list for extension type_name
-	10, // [10:10] is the sub-list for extension extendee
-	0,  // [0:10] is the sub-list for field type_name
+	9,  // 7: millrace.v1.DraftCommit.truncation:type_name -> millrace.v1.Truncation
+	10, // 8: millrace.v1.DraftReply.entry:type_name -> millrace.v1.Entry
+	4,  // 9: millrace.v1.DraftReply.recovery:type_name -> millrace.v1.RecoveryFile
+	11, // 10: millrace.v1.DraftReply.part:type_name -> millrace.v1.S3Reply
+	11, // [11:11] is the sub-list for method output_type
+	11, // [11:11] is the sub-list for method input_type
+	11, // [11:11] is the sub-list for extension type_name
+	11, // [11:11] is the sub-list for extension extendee
+	0,  // [0:11] is the sub-list for field type_name
 }
 
 func init() { file_draft_proto_init() }

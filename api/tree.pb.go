@@ -556,6 +556,251 @@ func (x *TreeSpaceReply) GetFreeInodes() int64 {
 	return 0
 }
 
+type ListKeptRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	After         uint64                 `protobuf:"varint,1,opt,name=after,proto3" json:"after,omitempty"` // an ID
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListKeptRequest) Reset() {
+	*x = ListKeptRequest{}
+	mi := &file_tree_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListKeptRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListKeptRequest) ProtoMessage() {}
+
+func (x *ListKeptRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_tree_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListKeptRequest.ProtoReflect.Descriptor instead.
+func (*ListKeptRequest) Descriptor() ([]byte, []int) {
+	return file_tree_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *ListKeptRequest) GetAfter() uint64 {
+	if x != nil {
+		return x.After
+	}
+	return 0
+}
+
+type ListKeptReply struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Kept          []*KeptVersion         `protobuf:"bytes,1,rep,name=kept,proto3" json:"kept,omitempty"` // none after the last page
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListKeptReply) Reset() {
+	*x = ListKeptReply{}
+	mi := &file_tree_proto_msgTypes[10]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListKeptReply) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListKeptReply) ProtoMessage() {}
+
+func (x *ListKeptReply) ProtoReflect() protoreflect.Message {
+	mi := &file_tree_proto_msgTypes[10]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListKeptReply.ProtoReflect.Descriptor instead.
+func (*ListKeptReply) Descriptor() ([]byte, []int) {
+	return file_tree_proto_rawDescGZIP(), []int{10}
+}
+
+func (x *ListKeptReply) GetKept() []*KeptVersion {
+	if x != nil {
+		return x.Kept
+	}
+	return nil
+}
+
+// KeptVersion describes a TreeKept.
+type KeptVersion struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
+	Entry         *Entry                 `protobuf:"bytes,2,opt,name=entry,proto3" json:"entry,omitempty"` // with its ticket
+	BaseTag       []byte                 `protobuf:"bytes,3,opt,name=base_tag,json=baseTag,proto3" json:"base_tag,omitempty"`
+	SinceMs       int64                  `protobuf:"varint,4,opt,name=since_ms,json=sinceMs,proto3" json:"since_ms,omitempty"`
+	UntilMs       int64                  `protobuf:"varint,5,opt,name=until_ms,json=untilMs,proto3" json:"until_ms,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *KeptVersion) Reset() {
+	*x = KeptVersion{}
+	mi := &file_tree_proto_msgTypes[11]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *KeptVersion) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*KeptVersion) ProtoMessage() {}
+
+func (x *KeptVersion) ProtoReflect() protoreflect.Message {
+	mi := &file_tree_proto_msgTypes[11]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use KeptVersion.ProtoReflect.Descriptor instead.
+func (*KeptVersion) Descriptor() ([]byte, []int) {
+	return file_tree_proto_rawDescGZIP(), []int{11}
+}
+
+func (x *KeptVersion) GetId() uint64 {
+	if x != nil {
+		return x.Id
+	}
+	return 0
+}
+
+func (x *KeptVersion) GetEntry() *Entry {
+	if x != nil {
+		return x.Entry
+	}
+	return nil
+}
+
+func (x *KeptVersion) GetBaseTag() []byte {
+	if x != nil {
+		return x.BaseTag
+	}
+	return nil
+}
+
+func (x *KeptVersion) GetSinceMs() int64 {
+	if x != nil {
+		return x.SinceMs
+	}
+	return 0
+}
+
+func (x *KeptVersion) GetUntilMs() int64 {
+	if x != nil {
+		return x.UntilMs
+	}
+	return 0
+}
+
+type DiscardKeptRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DiscardKeptRequest) Reset() {
+	*x = DiscardKeptRequest{}
+	mi := &file_tree_proto_msgTypes[12]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DiscardKeptRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DiscardKeptRequest) ProtoMessage() {}
+
+func (x *DiscardKeptRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_tree_proto_msgTypes[12]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DiscardKeptRequest.ProtoReflect.Descriptor instead.
+func (*DiscardKeptRequest) Descriptor() ([]byte, []int) {
+	return file_tree_proto_rawDescGZIP(), []int{12}
+}
+
+func (x *DiscardKeptRequest) GetId() uint64 {
+	if x != nil {
+		return x.Id
+	}
+	return 0
+}
+
+type DiscardKeptReply struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DiscardKeptReply) Reset() {
+	*x = DiscardKeptReply{}
+	mi := &file_tree_proto_msgTypes[13]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DiscardKeptReply) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DiscardKeptReply) ProtoMessage() {}
+
+func (x *DiscardKeptReply) ProtoReflect() protoreflect.Message {
+	mi := &file_tree_proto_msgTypes[13]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DiscardKeptReply.ProtoReflect.Descriptor instead.
+func (*DiscardKeptReply) Descriptor() ([]byte, []int) {
+	return file_tree_proto_rawDescGZIP(), []int{13}
+}
+
 type AcquireRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Worker        string                 `protobuf:"bytes,1,opt,name=worker,proto3" json:"worker,omitempty"` // its ID, if the caller is one
@@ -566,7 +811,7 @@ type AcquireRequest struct {
 
 func (x *AcquireRequest) Reset() {
 	*x = AcquireRequest{}
-	mi := &file_tree_proto_msgTypes[9]
+	mi := &file_tree_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -578,7 +823,7 @@ func (x *AcquireRequest) String() string {
 func (*AcquireRequest) ProtoMessage() {}
 
 func (x *AcquireRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tree_proto_msgTypes[9]
+	mi := &file_tree_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -591,7 +836,7 @@ func (x *AcquireRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcquireRequest.ProtoReflect.Descriptor instead.
 func (*AcquireRequest) Descriptor() ([]byte, []int) {
-	return file_tree_proto_rawDescGZIP(), []int{9}
+	return file_tree_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *AcquireRequest) GetWorker() string {
@@ -617,7 +862,7 @@ type AcquireReply struct {
 
 func (x *AcquireReply) Reset() {
 	*x = AcquireReply{}
-	mi := &file_tree_proto_msgTypes[10]
+	mi := &file_tree_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -629,7 +874,7 @@ func (x *AcquireReply) String() string {
 func (*AcquireReply) ProtoMessage() {}
 
 func (x *AcquireReply) ProtoReflect() protoreflect.Message {
-	mi := &file_tree_proto_msgTypes[10]
+	mi := &file_tree_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -642,7 +887,7 @@ func (x *AcquireReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcquireReply.ProtoReflect.Descriptor instead.
 func (*AcquireReply) Descriptor() ([]byte, []int) {
-	return file_tree_proto_rawDescGZIP(), []int{10}
+	return file_tree_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *AcquireReply) GetSession() uint64 {
@@ -663,7 +908,7 @@ type RenewRequest struct {
 
 func (x *RenewRequest) Reset() {
 	*x = RenewRequest{}
-	mi := &file_tree_proto_msgTypes[11]
+	mi := &file_tree_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -675,7 +920,7 @@ func (x *RenewRequest) String() string {
 func (*RenewRequest) ProtoMessage() {}
 
 func (x *RenewRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tree_proto_msgTypes[11]
+	mi := &file_tree_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -688,7 +933,7 @@ func (x *RenewRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenewRequest.ProtoReflect.Descriptor instead.
 func (*RenewRequest) Descriptor() ([]byte, []int) {
-	return file_tree_proto_rawDescGZIP(), []int{11}
+	return file_tree_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *RenewRequest) GetSession() uint64 {
@@ -715,6 +960,7 @@ func (x *RenewRequest) GetDisk() *DiskReport {
 type RenewReply struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Expired bool                   `protobuf:"varint,1,opt,name=expired,proto3" json:"expired,omitempty"`
+	Awaited []*AwaitedTruncation   `protobuf:"bytes,7,rep,name=awaited,proto3" json:"awaited,omitempty"`
 	// The others are for workers.
 	Tombstones    []uint64 `protobuf:"varint,2,rep,packed,name=tombstones,proto3" json:"tombstones,omitempty"` // replicas that it is to delete
 	Silent        []string `protobuf:"bytes,3,rep,name=silent,proto3" json:"silent,omitempty"`                 // workers that it is not to wait for
@@ -727,7 +973,7 @@ type RenewReply struct {
 
 func (x *RenewReply) Reset() {
 	*x = RenewReply{}
-	mi := &file_tree_proto_msgTypes[12]
+	mi := &file_tree_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -739,7 +985,7 @@ func (x *RenewReply) String() string {
 func (*RenewReply) ProtoMessage() {}
 
 func (x *RenewReply) ProtoReflect() protoreflect.Message {
-	mi := &file_tree_proto_msgTypes[12]
+	mi := &file_tree_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -752,7 +998,7 @@ func (x *RenewReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenewReply.ProtoReflect.Descriptor instead.
 func (*RenewReply) Descriptor() ([]byte, []int) {
-	return file_tree_proto_rawDescGZIP(), []int{12}
+	return file_tree_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *RenewReply) GetExpired() bool {
@@ -760,6 +1006,13 @@ func (x *RenewReply) GetExpired() bool {
 		return x.Expired
 	}
 	return false
+}
+
+func (x *RenewReply) GetAwaited() []*AwaitedTruncation {
+	if x != nil {
+		return x.Awaited
+	}
+	return nil
 }
 
 func (x *RenewReply) GetTombstones() []uint64 {
@@ -797,6 +1050,67 @@ func (x *RenewReply) GetFreeing() bool {
 	return false
 }
 
+// AwaitedTruncation is a pending truncation of the session for which another writer waits.
+type AwaitedTruncation struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Volume        uint64                 `protobuf:"varint,1,opt,name=volume,proto3" json:"volume,omitempty"`
+	Inode         uint64                 `protobuf:"varint,2,opt,name=inode,proto3" json:"inode,omitempty"`
+	Id            uint64                 `protobuf:"varint,3,opt,name=id,proto3" json:"id,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AwaitedTruncation) Reset() {
+	*x = AwaitedTruncation{}
+	mi := &file_tree_proto_msgTypes[18]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AwaitedTruncation) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AwaitedTruncation) ProtoMessage() {}
+
+func (x *AwaitedTruncation) ProtoReflect() protoreflect.Message {
+	mi := &file_tree_proto_msgTypes[18]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AwaitedTruncation.ProtoReflect.Descriptor instead.
+func (*AwaitedTruncation) Descriptor() ([]byte, []int) {
+	return file_tree_proto_rawDescGZIP(), []int{18}
+}
+
+func (x *AwaitedTruncation) GetVolume() uint64 {
+	if x != nil {
+		return x.Volume
+	}
+	return 0
+}
+
+func (x *AwaitedTruncation) GetInode() uint64 {
+	if x != nil {
+		return x.Inode
+	}
+	return 0
+}
+
+func (x *AwaitedTruncation) GetId() uint64 {
+	if x != nil {
+		return x.Id
+	}
+	return 0
+}
+
 type ReleaseRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Session       uint64                 `protobuf:"varint,1,opt,name=session,proto3" json:"session,omitempty"`
@@ -806,7 +1120,7 @@ type ReleaseRequest struct {
 
 func (x *ReleaseRequest) Reset() {
 	*x = ReleaseRequest{}
-	mi := &file_tree_proto_msgTypes[13]
+	mi := &file_tree_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -818,7 +1132,7 @@ func (x *ReleaseRequest) String() string {
 func (*ReleaseRequest) ProtoMessage() {}
 
 func (x *ReleaseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tree_proto_msgTypes[13]
+	mi := &file_tree_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -831,7 +1145,7 @@ func (x *ReleaseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseRequest.ProtoReflect.Descriptor instead.
 func (*ReleaseRequest) Descriptor() ([]byte, []int) {
-	return file_tree_proto_rawDescGZIP(), []int{13}
+	return file_tree_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *ReleaseRequest) GetSession() uint64 {
@@ -849,7 +1163,7 @@ type ReleaseReply struct {
 
 func (x *ReleaseReply) Reset() {
 	*x = ReleaseReply{}
-	mi := &file_tree_proto_msgTypes[14]
+	mi := &file_tree_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -861,7 +1175,7 @@ func (x *ReleaseReply) String() string {
 func (*ReleaseReply) ProtoMessage() {}
 
 func (x *ReleaseReply) ProtoReflect() protoreflect.Message {
-	mi := &file_tree_proto_msgTypes[14]
+	mi := &file_tree_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -874,7 +1188,7 @@ func (x *ReleaseReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseReply.ProtoReflect.Descriptor instead.
 func (*ReleaseReply) Descriptor() ([]byte, []int) {
-	return file_tree_proto_rawDescGZIP(), []int{14}
+	return file_tree_proto_rawDescGZIP(), []int{20}
 }
 
 type ChangeSegmentsRequest struct {
@@ -888,7 +1202,7 @@ type ChangeSegmentsRequest struct {
 
 func (x *ChangeSegmentsRequest) Reset() {
 	*x = ChangeSegmentsRequest{}
-	mi := &file_tree_proto_msgTypes[15]
+	mi := &file_tree_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -900,7 +1214,7 @@ func (x *ChangeSegmentsRequest) String() string {
 func (*ChangeSegmentsRequest) ProtoMessage() {}
 
 func (x *ChangeSegmentsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tree_proto_msgTypes[15]
+	mi := &file_tree_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -913,7 +1227,7 @@ func (x *ChangeSegmentsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeSegmentsRequest.ProtoReflect.Descriptor instead.
 func (*ChangeSegmentsRequest) Descriptor() ([]byte, []int) {
-	return file_tree_proto_rawDescGZIP(), []int{15}
+	return file_tree_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *ChangeSegmentsRequest) GetOp() *TreeOp {
@@ -947,7 +1261,7 @@ type ChangeSegmentsReply struct {
 
 func (x *ChangeSegmentsReply) Reset() {
 	*x = ChangeSegmentsReply{}
-	mi := &file_tree_proto_msgTypes[16]
+	mi := &file_tree_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -959,7 +1273,7 @@ func (x *ChangeSegmentsReply) String() string {
 func (*ChangeSegmentsReply) ProtoMessage() {}
 
 func (x *ChangeSegmentsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_tree_proto_msgTypes[16]
+	mi := &file_tree_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -972,7 +1286,7 @@ func (x *ChangeSegmentsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeSegmentsReply.ProtoReflect.Descriptor instead.
 func (*ChangeSegmentsReply) Descriptor() ([]byte, []int) {
-	return file_tree_proto_rawDescGZIP(), []int{16}
+	return file_tree_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *ChangeSegmentsReply) GetExpired() bool {
@@ -1001,7 +1315,7 @@ type TreeCommitRequest struct {
 
 func (x *TreeCommitRequest) Reset() {
 	*x = TreeCommitRequest{}
-	mi := &file_tree_proto_msgTypes[17]
+	mi := &file_tree_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1013,7 +1327,7 @@ func (x *TreeCommitRequest) String() string {
 func (*TreeCommitRequest) ProtoMessage() {}
 
 func (x *TreeCommitRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tree_proto_msgTypes[17]
+	mi := &file_tree_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1026,7 +1340,7 @@ func (x *TreeCommitRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeCommitRequest.ProtoReflect.Descriptor instead.
 func (*TreeCommitRequest) Descriptor() ([]byte, []int) {
-	return file_tree_proto_rawDescGZIP(), []int{17}
+	return file_tree_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *TreeCommitRequest) GetOp() *TreeOp {
@@ -1077,7 +1391,7 @@ type ExtentsRequest struct {
 
 func (x *ExtentsRequest) Reset() {
 	*x = ExtentsRequest{}
-	mi := &file_tree_proto_msgTypes[18]
+	mi := &file_tree_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1089,7 +1403,7 @@ func (x *ExtentsRequest) String() string {
 func (*ExtentsRequest) ProtoMessage() {}
 
 func (x *ExtentsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tree_proto_msgTypes[18]
+	mi := &file_tree_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1102,7 +1416,7 @@ func (x *ExtentsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExtentsRequest.ProtoReflect.Descriptor instead.
 func (*ExtentsRequest) Descriptor() ([]byte, []int) {
-	return file_tree_proto_rawDescGZIP(), []int{18}
+	return file_tree_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *ExtentsRequest) GetVolume() uint64 {
@@ -1191,7 +1505,7 @@ type ExtentsReply struct {
 
 func (x *ExtentsReply) Reset() {
 	*x = ExtentsReply{}
-	mi := &file_tree_proto_msgTypes[19]
+	mi := &file_tree_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1203,7 +1517,7 @@ func (x *ExtentsReply) String() string {
 func (*ExtentsReply) ProtoMessage() {}
 
 func (x *ExtentsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_tree_proto_msgTypes[19]
+	mi := &file_tree_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1216,7 +1530,7 @@ func (x *ExtentsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExtentsReply.ProtoReflect.Descriptor instead.
 func (*ExtentsReply) Descriptor() ([]byte, []int) {
-	return file_tree_proto_rawDescGZIP(), []int{19}
+	return file_tree_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *ExtentsReply) GetExtents() []*TreeExtent {
@@ -1278,7 +1592,7 @@ type StatFileRequest struct {
 
 func (x *StatFileRequest) Reset() {
 	*x = StatFileRequest{}
-	mi := &file_tree_proto_msgTypes[20]
+	mi := &file_tree_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1290,7 +1604,7 @@ func (x *StatFileRequest) String() string {
 func (*StatFileRequest) ProtoMessage() {}
 
 func (x *StatFileRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tree_proto_msgTypes[20]
+	mi := &file_tree_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1303,7 +1617,7 @@ func (x *StatFileRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatFileRequest.ProtoReflect.Descriptor instead.
 func (*StatFileRequest) Descriptor() ([]byte, []int) {
-	return file_tree_proto_rawDescGZIP(), []int{20}
+	return file_tree_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *StatFileRequest) GetVolume() uint64 {
@@ -1364,7 +1678,20 @@ const file_tree_proto_rawDesc = "" +
 	"\vused_inodes\x18\x03 \x01(\x03R\n" +
 	"usedInodes\x12\x1f\n" +
 	"\vfree_inodes\x18\x04 \x01(\x03R\n" +
-	"freeInodes\"<\n" +
+	"freeInodes\"'\n" +
+	"\x0fListKeptRequest\x12\x14\n" +
+	"\x05after\x18\x01 \x01(\x04R\x05after\"=\n" +
+	"\rListKeptReply\x12,\n" +
+	"\x04kept\x18\x01 \x03(\v2\x18.millrace.v1.KeptVersionR\x04kept\"\x98\x01\n" +
+	"\vKeptVersion\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\x04R\x02id\x12(\n" +
+	"\x05entry\x18\x02 \x01(\v2\x12.millrace.v1.EntryR\x05entry\x12\x19\n" +
+	"\bbase_tag\x18\x03 \x01(\fR\abaseTag\x12\x19\n" +
+	"\bsince_ms\x18\x04 \x01(\x03R\asinceMs\x12\x19\n" +
+	"\buntil_ms\x18\x05 \x01(\x03R\auntilMs\"$\n" +
+	"\x12DiscardKeptRequest\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\x04R\x02id\"\x12\n" +
+	"\x10DiscardKeptReply\"<\n" +
 	"\x0eAcquireRequest\x12\x16\n" +
 	"\x06worker\x18\x01 \x01(\tR\x06worker\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\fR\x04name\"(\n" +
@@ -1373,17 +1700,22 @@ const file_tree_proto_rawDesc = "" +
 	"\fRenewRequest\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x12\n" +
 	"\x04open\x18\x02 \x03(\x04R\x04open\x12+\n" +
-	"\x04disk\x18\x03 \x01(\v2\x17.millrace.v1.DiskReportR\x04disk\"\xae\x01\n" +
+	"\x04disk\x18\x03 \x01(\v2\x17.millrace.v1.DiskReportR\x04disk\"\xe8\x01\n" +
 	"\n" +
 	"RenewReply\x12\x18\n" +
-	"\aexpired\x18\x01 \x01(\bR\aexpired\x12\x1e\n" +
+	"\aexpired\x18\x01 \x01(\bR\aexpired\x128\n" +
+	"\aawaited\x18\a \x03(\v2\x1e.millrace.v1.AwaitedTruncationR\aawaited\x12\x1e\n" +
 	"\n" +
 	"tombstones\x18\x02 \x03(\x04R\n" +
 	"tombstones\x12\x16\n" +
 	"\x06silent\x18\x03 \x03(\tR\x06silent\x12\x16\n" +
 	"\x06layout\x18\x04 \x01(\x06R\x06layout\x12\x1c\n" +
 	"\tuploading\x18\x05 \x03(\x04R\tuploading\x12\x18\n" +
-	"\afreeing\x18\x06 \x01(\bR\afreeing\"*\n" +
+	"\afreeing\x18\x06 \x01(\bR\afreeing\"Q\n" +
+	"\x11AwaitedTruncation\x12\x16\n" +
+	"\x06volume\x18\x01 \x01(\x04R\x06volume\x12\x14\n" +
+	"\x05inode\x18\x02 \x01(\x04R\x05inode\x12\x0e\n" +
+	"\x02id\x18\x03 \x01(\x04R\x02id\"*\n" +
 	"\x0eReleaseRequest\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\"\x0e\n" +
 	"\fReleaseReply\"r\n" +
@@ -1431,13 +1763,15 @@ const file_tree_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01\"=\n" +
 	"\x0fStatFileRequest\x12\x16\n" +
 	"\x06volume\x18\x01 \x01(\x04R\x06volume\x12\x12\n" +
-	"\x04path\x18\x02 \x01(\fR\x04path2\xef\x02\n" +
+	"\x04path\x18\x02 \x01(\fR\x04path2\x84\x04\n" +
 	"\vTreeService\x12F\n" +
 	"\x06Lookup\x12\x1e.millrace.v1.TreeLookupRequest\x1a\x1c.millrace.v1.TreeLookupReply\x12I\n" +
 	"\aReadDir\x12\x1f.millrace.v1.TreeReadDirRequest\x1a\x1d.millrace.v1.TreeReadDirReply\x12K\n" +
 	"\vInodeXattrs\x12\x1e.millrace.v1.TreeLookupRequest\x1a\x1c.millrace.v1.TreeXattrsReply\x12;\n" +
 	"\x06Change\x12\x13.millrace.v1.TreeOp\x1a\x1c.millrace.v1.TreeChangeReply\x12C\n" +
-	"\x05Space\x12\x1d.millrace.v1.TreeSpaceRequest\x1a\x1b.millrace.v1.TreeSpaceReply2\xd3\x01\n" +
+	"\x05Space\x12\x1d.millrace.v1.TreeSpaceRequest\x1a\x1b.millrace.v1.TreeSpaceReply\x12D\n" +
+	"\bListKept\x12\x1c.millrace.v1.ListKeptRequest\x1a\x1a.millrace.v1.ListKeptReply\x12M\n" +
+	"\vDiscardKept\x12\x1f.millrace.v1.DiscardKeptRequest\x1a\x1d.millrace.v1.DiscardKeptReply2\xd3\x01\n" +
 	"\x0eSessionService\x12A\n" +
 	"\aAcquire\x12\x1b.millrace.v1.AcquireRequest\x1a\x19.millrace.v1.AcquireReply\x12;\n" +
 	"\x05Renew\x12\x19.millrace.v1.RenewRequest\x1a\x17.millrace.v1.RenewReply\x12A\n" +
@@ -1460,7 +1794,7 @@ func file_tree_proto_rawDescGZIP() []byte {
 	return file_tree_proto_rawDescData
 }
 
-var file_tree_proto_msgTypes = make([]protoimpl.MessageInfo, 23)
+var file_tree_proto_msgTypes = make([]protoimpl.MessageInfo, 29)
 var file_tree_proto_goTypes = []any{
 	(*TreeLookupRequest)(nil),     // 0: millrace.v1.TreeLookupRequest
 	(*TreeLookupReply)(nil),       // 1: millrace.v1.TreeLookupReply
@@ -1471,76 +1805,89 @@ var file_tree_proto_goTypes = []any{
 	(*CopyUp)(nil),                // 6: millrace.v1.CopyUp
 	(*TreeSpaceRequest)(nil),      // 7: millrace.v1.TreeSpaceRequest
 	(*TreeSpaceReply)(nil),        // 8: millrace.v1.TreeSpaceReply
-	(*AcquireRequest)(nil),        // 9: millrace.v1.AcquireRequest
-	(*AcquireReply)(nil),          // 10: millrace.v1.AcquireReply
-	(*RenewRequest)(nil),          // 11: millrace.v1.RenewRequest
-	(*RenewReply)(nil),            // 12: millrace.v1.RenewReply
-	(*ReleaseRequest)(nil),        // 13: millrace.v1.ReleaseRequest
-	(*ReleaseReply)(nil),          // 14: millrace.v1.ReleaseReply
-	(*ChangeSegmentsRequest)(nil), // 15: millrace.v1.ChangeSegmentsRequest
-	(*ChangeSegmentsReply)(nil),   // 16: millrace.v1.ChangeSegmentsReply
-	(*TreeCommitRequest)(nil),     // 17: millrace.v1.TreeCommitRequest
-	(*ExtentsRequest)(nil),        // 18: millrace.v1.ExtentsRequest
-	(*ExtentsReply)(nil),          // 19: millrace.v1.ExtentsReply
-	(*StatFileRequest)(nil),       // 20: millrace.v1.StatFileRequest
-	nil,                           // 21: millrace.v1.ExtentsReply.PlacesEntry
-	nil,                           // 22: millrace.v1.ExtentsReply.HeadersEntry
-	(*Entry)(nil),                 // 23: millrace.v1.Entry
-	(*Xattr)(nil),                 // 24: millrace.v1.Xattr
-	(*DiskReport)(nil),            // 25: millrace.v1.DiskReport
-	(*TreeOp)(nil),                // 26: millrace.v1.TreeOp
-	(*SegmentPlaces)(nil),         // 27: millrace.v1.SegmentPlaces
-	(*Rights)(nil),                // 28: millrace.v1.Rights
-	(*TreeExtent)(nil),            // 29: millrace.v1.TreeExtent
-	(*StoredObject)(nil),          // 30: millrace.v1.StoredObject
+	(*ListKeptRequest)(nil),       // 9: millrace.v1.ListKeptRequest
+	(*ListKeptReply)(nil),         // 10: millrace.v1.ListKeptReply
+	(*KeptVersion)(nil),           // 11: millrace.v1.KeptVersion
+	(*DiscardKeptRequest)(nil),    // 12: millrace.v1.DiscardKeptRequest
+	(*DiscardKeptReply)(nil),      // 13: millrace.v1.DiscardKeptReply
+	(*AcquireRequest)(nil),        // 14: millrace.v1.AcquireRequest
+	(*AcquireReply)(nil),          // 15: millrace.v1.AcquireReply
+	(*RenewRequest)(nil),          // 16: millrace.v1.RenewRequest
+	(*RenewReply)(nil),            // 17: millrace.v1.RenewReply
+	(*AwaitedTruncation)(nil),     // 18: millrace.v1.AwaitedTruncation
+	(*ReleaseRequest)(nil),        // 19: millrace.v1.ReleaseRequest
+	(*ReleaseReply)(nil),          // 20: millrace.v1.ReleaseReply
+	(*ChangeSegmentsRequest)(nil), // 21: millrace.v1.ChangeSegmentsRequest
+	(*ChangeSegmentsReply)(nil),   // 22: millrace.v1.ChangeSegmentsReply
+	(*TreeCommitRequest)(nil),     // 23: millrace.v1.TreeCommitRequest
+	(*ExtentsRequest)(nil),        // 24: millrace.v1.ExtentsRequest
+	(*ExtentsReply)(nil),          // 25: millrace.v1.ExtentsReply
+	(*StatFileRequest)(nil),       // 26: millrace.v1.StatFileRequest
+	nil,                           // 27: millrace.v1.ExtentsReply.PlacesEntry
+	nil,                           // 28: millrace.v1.ExtentsReply.HeadersEntry
+	(*Entry)(nil),                 // 29: millrace.v1.Entry
+	(*Xattr)(nil),                 // 30: millrace.v1.Xattr
+	(*DiskReport)(nil),            // 31: millrace.v1.DiskReport
+	(*TreeOp)(nil),                // 32: millrace.v1.TreeOp
+	(*SegmentPlaces)(nil),         // 33: millrace.v1.SegmentPlaces
+	(*Rights)(nil),                // 34: millrace.v1.Rights
+	(*TreeExtent)(nil),            // 35: millrace.v1.TreeExtent
+	(*StoredObject)(nil),          // 36: millrace.v1.StoredObject
 }
 var file_tree_proto_depIdxs = []int32{
-	23, // 0: millrace.v1.TreeLookupReply.entry:type_name -> millrace.v1.Entry
-	23, // 1: millrace.v1.TreeReadDirReply.entries:type_name -> millrace.v1.Entry
-	24, // 2: millrace.v1.TreeXattrsReply.xattrs:type_name -> millrace.v1.Xattr
-	23, // 3: millrace.v1.TreeChangeReply.entry:type_name -> millrace.v1.Entry
+	29, // 0: millrace.v1.TreeLookupReply.entry:type_name -> millrace.v1.Entry
+	29, // 1: millrace.v1.TreeReadDirReply.entries:type_name -> millrace.v1.Entry
+	30, // 2: millrace.v1.TreeXattrsReply.xattrs:type_name -> millrace.v1.Xattr
+	29, // 3: millrace.v1.TreeChangeReply.entry:type_name -> millrace.v1.Entry
 	6,  // 4: millrace.v1.TreeChangeReply.copy_up:type_name -> millrace.v1.CopyUp
-	18, // 5: millrace.v1.CopyUp.version:type_name -> millrace.v1.ExtentsRequest
-	25, // 6: millrace.v1.RenewRequest.disk:type_name -> millrace.v1.DiskReport
-	26, // 7: millrace.v1.ChangeSegmentsRequest.op:type_name -> millrace.v1.TreeOp
-	27, // 8: millrace.v1.ChangeSegmentsReply.allocated:type_name -> millrace.v1.SegmentPlaces
-	26, // 9: millrace.v1.TreeCommitRequest.op:type_name -> millrace.v1.TreeOp
-	28, // 10: millrace.v1.TreeCommitRequest.rights:type_name -> millrace.v1.Rights
-	28, // 11: millrace.v1.ExtentsRequest.rights:type_name -> millrace.v1.Rights
-	29, // 12: millrace.v1.ExtentsReply.extents:type_name -> millrace.v1.TreeExtent
-	21, // 13: millrace.v1.ExtentsReply.places:type_name -> millrace.v1.ExtentsReply.PlacesEntry
-	22, // 14: millrace.v1.ExtentsReply.headers:type_name -> millrace.v1.ExtentsReply.HeadersEntry
-	30, // 15: millrace.v1.ExtentsReply.object:type_name -> millrace.v1.StoredObject
-	27, // 16: millrace.v1.ExtentsReply.PlacesEntry.value:type_name -> millrace.v1.SegmentPlaces
-	0,  // 17: millrace.v1.TreeService.Lookup:input_type -> millrace.v1.TreeLookupRequest
-	2,  // 18: millrace.v1.TreeService.ReadDir:input_type -> millrace.v1.TreeReadDirRequest
-	0,  // 19: millrace.v1.TreeService.InodeXattrs:input_type -> millrace.v1.TreeLookupRequest
-	26, // 20: millrace.v1.TreeService.Change:input_type -> millrace.v1.TreeOp
-	7,  // 21: millrace.v1.TreeService.Space:input_type -> millrace.v1.TreeSpaceRequest
-	9,  // 22: millrace.v1.SessionService.Acquire:input_type -> millrace.v1.AcquireRequest
-	11, // 23: millrace.v1.SessionService.Renew:input_type -> millrace.v1.RenewRequest
-	13, // 24: millrace.v1.SessionService.Release:input_type -> millrace.v1.ReleaseRequest
-	15, // 25: millrace.v1.SegmentService.ChangeSegments:input_type -> millrace.v1.ChangeSegmentsRequest
-	17, // 26: millrace.v1.SegmentService.Commit:input_type -> millrace.v1.TreeCommitRequest
-	18, // 27: millrace.v1.SegmentService.Extents:input_type -> millrace.v1.ExtentsRequest
-	20, // 28: millrace.v1.SegmentService.StatFile:input_type -> millrace.v1.StatFileRequest
-	1,  // 29: millrace.v1.TreeService.Lookup:output_type -> millrace.v1.TreeLookupReply
-	3,  // 30: millrace.v1.TreeService.ReadDir:output_type -> millrace.v1.TreeReadDirReply
-	4,  // 31: millrace.v1.TreeService.InodeXattrs:output_type -> millrace.v1.TreeXattrsReply
-	5,  // 32: millrace.v1.TreeService.Change:output_type -> millrace.v1.TreeChangeReply
-	8,  // 33: millrace.v1.TreeService.Space:output_type -> millrace.v1.TreeSpaceReply
-	10, // 34: millrace.v1.SessionService.Acquire:output_type -> millrace.v1.AcquireReply
-	12, // 35: millrace.v1.SessionService.Renew:output_type -> millrace.v1.RenewReply
-	14, // 36: millrace.v1.SessionService.Release:output_type -> millrace.v1.ReleaseReply
-	16, // 37: millrace.v1.SegmentService.ChangeSegments:output_type -> millrace.v1.ChangeSegmentsReply
-	5,  // 38: millrace.v1.SegmentService.Commit:output_type -> millrace.v1.TreeChangeReply
-	19, // 39: millrace.v1.SegmentService.Extents:output_type -> millrace.v1.ExtentsReply
-	1,  // 40: millrace.v1.SegmentService.StatFile:output_type -> millrace.v1.TreeLookupReply
-	29, // [29:41] is the sub-list for method output_type
-	17, // [17:29] is the sub-list for method input_type
-	17, // [17:17] is the sub-list for extension type_name
-	17, // [17:17] is the sub-list for extension extendee
-	0,  // [0:17] is the sub-list for field type_name
+	24, // 5: millrace.v1.CopyUp.version:type_name -> millrace.v1.ExtentsRequest
+	11, // 6: millrace.v1.ListKeptReply.kept:type_name -> millrace.v1.KeptVersion
+	29, // 7: millrace.v1.KeptVersion.entry:type_name -> millrace.v1.Entry
+	31, // 8: millrace.v1.RenewRequest.disk:type_name -> millrace.v1.DiskReport
+	18, // 9: millrace.v1.RenewReply.awaited:type_name -> millrace.v1.AwaitedTruncation
+	32, // 10: millrace.v1.ChangeSegmentsRequest.op:type_name -> millrace.v1.TreeOp
+	33, // 11: millrace.v1.ChangeSegmentsReply.allocated:type_name -> millrace.v1.SegmentPlaces
+	32, // 12: millrace.v1.TreeCommitRequest.op:type_name -> millrace.v1.TreeOp
+	34, // 13: millrace.v1.TreeCommitRequest.rights:type_name -> millrace.v1.Rights
+	34, // 14: millrace.v1.ExtentsRequest.rights:type_name -> millrace.v1.Rights
+	35, // 15: millrace.v1.ExtentsReply.extents:type_name -> millrace.v1.TreeExtent
+	27, // 16: millrace.v1.ExtentsReply.places:type_name -> millrace.v1.ExtentsReply.PlacesEntry
+	28, // 17: millrace.v1.ExtentsReply.headers:type_name -> millrace.v1.ExtentsReply.HeadersEntry
+	36, // 18: millrace.v1.ExtentsReply.object:type_name -> millrace.v1.StoredObject
+	33, // 19: millrace.v1.ExtentsReply.PlacesEntry.value:type_name -> millrace.v1.SegmentPlaces
+	0,  // 20: millrace.v1.TreeService.Lookup:input_type -> millrace.v1.TreeLookupRequest
+	2,  // 21: millrace.v1.TreeService.ReadDir:input_type -> millrace.v1.TreeReadDirRequest
+	0,  // 22: millrace.v1.TreeService.InodeXattrs:input_type -> millrace.v1.TreeLookupRequest
+	32, // 23: millrace.v1.TreeService.Change:input_type -> millrace.v1.TreeOp
+	7,  // 24: millrace.v1.TreeService.Space:input_type -> millrace.v1.TreeSpaceRequest
+	9,  // 25: millrace.v1.TreeService.ListKept:input_type -> millrace.v1.ListKeptRequest
+	12, // 26: millrace.v1.TreeService.DiscardKept:input_type -> millrace.v1.DiscardKeptRequest
+	14, // 27: millrace.v1.SessionService.Acquire:input_type -> millrace.v1.AcquireRequest
+	16, // 28: millrace.v1.SessionService.Renew:input_type -> millrace.v1.RenewRequest
+	19, // 29: millrace.v1.SessionService.Release:input_type -> millrace.v1.ReleaseRequest
+	21, // 30: millrace.v1.SegmentService.ChangeSegments:input_type -> millrace.v1.ChangeSegmentsRequest
+	23, // 31: millrace.v1.SegmentService.Commit:input_type -> millrace.v1.TreeCommitRequest
+	24, // 32: millrace.v1.SegmentService.Extents:input_type -> millrace.v1.ExtentsRequest
+	26, // 33: millrace.v1.SegmentService.StatFile:input_type -> millrace.v1.StatFileRequest
+	1,  // 34: millrace.v1.TreeService.Lookup:output_type -> millrace.v1.TreeLookupReply
+	3,  // 35: millrace.v1.TreeService.ReadDir:output_type -> millrace.v1.TreeReadDirReply
+	4,  // 36: millrace.v1.TreeService.InodeXattrs:output_type -> millrace.v1.TreeXattrsReply
+	5,  // 37: millrace.v1.TreeService.Change:output_type -> millrace.v1.TreeChangeReply
+	8,  // 38: millrace.v1.TreeService.Space:output_type -> millrace.v1.TreeSpaceReply
+	10, // 39: millrace.v1.TreeService.ListKept:output_type -> millrace.v1.ListKeptReply
+	13, // 40: millrace.v1.TreeService.DiscardKept:output_type -> millrace.v1.DiscardKeptReply
+	15, // 41: millrace.v1.SessionService.Acquire:output_type -> millrace.v1.AcquireReply
+	17, // 42: millrace.v1.SessionService.Renew:output_type -> millrace.v1.RenewReply
+	20, // 43: millrace.v1.SessionService.Release:output_type -> millrace.v1.ReleaseReply
+	22, // 44: millrace.v1.SegmentService.ChangeSegments:output_type -> millrace.v1.ChangeSegmentsReply
+	5,  // 45: millrace.v1.SegmentService.Commit:output_type -> millrace.v1.TreeChangeReply
+	25, // 46: millrace.v1.SegmentService.Extents:output_type -> millrace.v1.ExtentsReply
+	1,  // 47: millrace.v1.SegmentService.StatFile:output_type -> millrace.v1.TreeLookupReply
+	34, // [34:48] is the sub-list for method output_type
+	20, // [20:34] is the sub-list for method input_type
+	20, // [20:20] is the sub-list for extension type_name
+	20, // [20:20] is the sub-list for extension extendee
+	0,  // [0:20] is the sub-list for field type_name
 }
 
 func init() { file_tree_proto_init() }
@@ -1558,7 +1905,7 @@ func file_tree_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_tree_proto_rawDesc), len(file_tree_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   23,
+			NumMessages:   29,
 			NumExtensions: 0,
 			NumServices:   3,
 		},

@@ -24,6 +24,8 @@ const (
 	TreeService_InodeXattrs_FullMethodName = "/millrace.v1.TreeService/InodeXattrs"
 	TreeService_Change_FullMethodName      = "/millrace.v1.TreeService/Change"
 	TreeService_Space_FullMethodName       = "/millrace.v1.TreeService/Space"
+	TreeService_ListKept_FullMethodName    = "/millrace.v1.TreeService/ListKept"
+	TreeService_DiscardKept_FullMethodName = "/millrace.v1.TreeService/DiscardKept"
 )
 
 // TreeServiceClient is the client API for TreeService service.
@@ -39,10 +41,14 @@ type TreeServiceClient interface {
 	ReadDir(ctx context.Context, in *TreeReadDirRequest, opts ...grpc.CallOption) (*TreeReadDirReply, error)
 	// InodeXattrs returns extended attributes.
 	InodeXattrs(ctx context.Context, in *TreeLookupRequest, opts ...grpc.CallOption) (*TreeXattrsReply, error)
-	// Change makes, links, unlinks, renames, or sets attributes.
+	// Change makes, links, unlinks, renames, sets attributes, or takes the step of a writer.
 	Change(ctx context.Context, in *TreeOp, opts ...grpc.CallOption) (*TreeChangeReply, error)
 	// Space says how full a native under-store is.
 	Space(ctx context.Context, in *TreeSpaceRequest, opts ...grpc.CallOption) (*TreeSpaceReply, error)
+	// ListKept returns a page of the versions that the caller can recover.
+	ListKept(ctx context.Context, in *ListKeptRequest, opts ...grpc.CallOption) (*ListKeptReply, error)
+	// DiscardKept frees one of them.
+	DiscardKept(ctx context.Context, in *DiscardKeptRequest, opts ...grpc.CallOption) (*DiscardKeptReply, error)
 }
 
 type treeServiceClient struct {
@@ -103,6 +109,26 @@ func (c *treeServiceClient) Space(ctx context.Context, in *TreeSpaceRequest, opt
 	return out, nil
 }
 
+func (c *treeServiceClient) ListKept(ctx context.Context, in *ListKeptRequest, opts ...grpc.CallOption) (*ListKeptReply, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ListKeptReply)
+	err := c.cc.Invoke(ctx, TreeService_ListKept_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *treeServiceClient) DiscardKept(ctx context.Context, in *DiscardKeptRequest, opts ...grpc.CallOption) (*DiscardKeptReply, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(DiscardKeptReply)
+	err := c.cc.Invoke(ctx, TreeService_DiscardKept_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // TreeServiceServer is the server API for TreeService service.
 // All implementations must embed UnimplementedTreeServiceServer
 // for forward compatibility.
@@ -116,10 +142,14 @@ type TreeServiceServer interface {
 	ReadDir(context.Context, *TreeReadDirRequest) (*TreeReadDirReply, error)
 	// InodeXattrs returns extended attributes.
 	InodeXattrs(context.Context, *TreeLookupRequest) (*TreeXattrsReply, error)
-	// Change makes, links, unlinks, renames, or sets attributes.
+	// Change makes, links, unlinks, renames, sets attributes, or takes the step of a writer.
 	Change(context.Context, *TreeOp) (*TreeChangeReply, error)
 	// Space says how full a native under-store is.
 	Space(context.Context, *TreeSpaceRequest) (*TreeSpaceReply, error)
+	// ListKept returns a page of the versions that the caller can recover.
+	ListKept(context.Context, *ListKeptRequest) (*ListKeptReply, error)
+	// DiscardKept frees one of them.
+	DiscardKept(context.Context, *DiscardKeptRequest) (*DiscardKeptReply, error)
 	mustEmbedUnimplementedTreeServiceServer()
 }
 
@@ -144,6 +174,12 @@ func (UnimplementedTreeServiceServer) Change(context.Context, *TreeOp) (*TreeCha
 }
 func (UnimplementedTreeServiceServer) Space(context.Context, *TreeSpaceRequest) (*TreeSpaceReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method Space not implemented")
+}
+func (UnimplementedTreeServiceServer) ListKept(context.Context, *ListKeptRequest) (*ListKeptReply, error) {
+	return nil, status.Error(codes.Unimplemented, "method ListKept not implemented")
+}
+func (UnimplementedTreeServiceServer) DiscardKept(context.Context, *DiscardKeptRequest) (*DiscardKeptReply, error) {
+	return nil, status.Error(codes.Unimplemented, "method DiscardKept not implemented")
 }
 func (UnimplementedTreeServiceServer) mustEmbedUnimplementedTreeServiceServer() {}
 func (UnimplementedTreeServiceServer) testEmbeddedByValue()                     {}
@@ -256,6 +292,42 @@ func _TreeService_Space_Handler(srv interface{}, ctx context.Context, dec func(i
 	return interceptor(ctx, in, info, handler)
 }
 
+func _TreeService_ListKept_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ListKeptRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(TreeServiceServer).ListKept(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: TreeService_ListKept_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(TreeServiceServer).ListKept(ctx, req.(*ListKeptRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _TreeService_DiscardKept_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(DiscardKeptRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(TreeServiceServer).DiscardKept(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: TreeService_DiscardKept_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(TreeServiceServer).DiscardKept(ctx, req.(*DiscardKeptRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // TreeService_ServiceDesc is the grpc.ServiceDesc for TreeService service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -282,6 +354,14 @@ var TreeService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "Space",
 			Handler:    _TreeService_Space_Handler,
+		},
+		{
+			MethodName: "ListKept",
+			Handler:    _TreeService_ListKept_Handler,
+		},
+		{
+			MethodName: "DiscardKept",
+			Handler:    _TreeService_DiscardKept_Handler,
 		},
 	},
 	Streams:  []grpc.StreamDesc{},

@@ -77,6 +77,64 @@ func (SnapshotMethod) EnumDescriptor() ([]byte, []int) {
 	return file_treestate_proto_rawDescGZIP(), []int{0}
 }
 
+type TreeWriterStep_Kind int32
+
+const (
+	TreeWriterStep_KIND_UNSPECIFIED TreeWriterStep_Kind = 0
+	TreeWriterStep_KIND_TRUNCATE    TreeWriterStep_Kind = 1 // begins a pending truncation
+	TreeWriterStep_KIND_AWAIT       TreeWriterStep_Kind = 2 // asks those who have one to commit
+	TreeWriterStep_KIND_ABANDON     TreeWriterStep_Kind = 3 // the truncation lapses, and the version that it has displaced can be recovered
+	TreeWriterStep_KIND_FINISH      TreeWriterStep_Kind = 4 // that version is not needed
+	TreeWriterStep_KIND_CLOSE       TreeWriterStep_Kind = 5 // ends TreeInode.unclosed
+)
+
+// Enum value maps for TreeWriterStep_Kind.
+var (
+	TreeWriterStep_Kind_name = map[int32]string{
+		0: "KIND_UNSPECIFIED",
+		1: "KIND_TRUNCATE",
+		2: "KIND_AWAIT",
+		3: "KIND_ABANDON",
+		4: "KIND_FINISH",
+		5: "KIND_CLOSE",
+	}
+	TreeWriterStep_Kind_value = map[string]int32{
+		"KIND_UNSPECIFIED": 0,
+		"KIND_TRUNCATE":    1,
+		"KIND_AWAIT":       2,
+		"KIND_ABANDON":     3,
+		"KIND_FINISH":      4,
+		"KIND_CLOSE":       5,
+	}
+)
+
+func (x TreeWriterStep_Kind) Enum() *TreeWriterStep_Kind {
+	p := new(TreeWriterStep_Kind)
+	*p = x
+	return p
+}
+
+func (x TreeWriterStep_Kind) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (TreeWriterStep_Kind) Descriptor() protoreflect.EnumDescriptor {
+	return file_treestate_proto_enumTypes[1].Descriptor()
+}
+
+func (TreeWriterStep_Kind) Type() protoreflect.EnumType {
+	return &file_treestate_proto_enumTypes[1]
+}
+
+func (x TreeWriterStep_Kind) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use TreeWriterStep_Kind.Descriptor instead.
+func (TreeWriterStep_Kind) EnumDescriptor() ([]byte, []int) {
+	return file_treestate_proto_rawDescGZIP(), []int{9, 0}
+}
+
 type TreeKeyStep_Kind int32
 
 const (
@@ -140,11 +198,11 @@ func (x TreeKeyStep_Kind) String() string {
 }
 
 func (TreeKeyStep_Kind) Descriptor() protoreflect.EnumDescriptor {
-	return file_treestate_proto_enumTypes[1].Descriptor()
+	return file_treestate_proto_enumTypes[2].Descriptor()
 }
 
 func (TreeKeyStep_Kind) Type() protoreflect.EnumType {
-	return &file_treestate_proto_enumTypes[1]
+	return &file_treestate_proto_enumTypes[2]
 }
 
 func (x TreeKeyStep_Kind) Number() protoreflect.EnumNumber {
@@ -153,7 +211,7 @@ func (x TreeKeyStep_Kind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use TreeKeyStep_Kind.Descriptor instead.
 func (TreeKeyStep_Kind) EnumDescriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{36, 0}
+	return file_treestate_proto_rawDescGZIP(), []int{38, 0}
 }
 
 // TreeOp is one change of the trees, and one entry of the Raft log.
@@ -190,6 +248,7 @@ type TreeOp struct {
 	//	*TreeOp_KeySteps
 	//	*TreeOp_Snapshot
 	//	*TreeOp_Encode
+	//	*TreeOp_WriterStep
 	Change        isTreeOp_Change `protobuf_oneof:"change"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -464,6 +523,15 @@ func (x *TreeOp) GetEncode() *TreeEncode {
 	return nil
 }
 
+func (x *TreeOp) GetWriterStep() *TreeWriterStep {
+	if x != nil {
+		if x, ok := x.Change.(*TreeOp_WriterStep); ok {
+			return x.WriterStep
+		}
+	}
+	return nil
+}
+
 type isTreeOp_Change interface {
 	isTreeOp_Change()
 }
@@ -540,6 +608,10 @@ type TreeOp_Encode struct {
 	Encode *TreeEncode `protobuf:"bytes,27,opt,name=encode,proto3,oneof"`
 }
 
+type TreeOp_WriterStep struct {
+	WriterStep *TreeWriterStep `protobuf:"bytes,29,opt,name=writer_step,json=writerStep,proto3,oneof"`
+}
+
 func (*TreeOp_Make) isTreeOp_Change() {}
 
 func (*TreeOp_Link) isTreeOp_Change() {}
@@ -575,6 +647,8 @@ func (*TreeOp_KeySteps) isTreeOp_Change() {}
 func (*TreeOp_Snapshot) isTreeOp_Change() {}
 
 func (*TreeOp_Encode) isTreeOp_Change() {}
+
+func (*TreeOp_WriterStep) isTreeOp_Change() {}
 
 // Stamp numbers a change within its session, so that a repeated one is applied once.
 type Stamp struct {
@@ -1137,6 +1211,12 @@ type TreeCommit struct {
 	Repeated    bool                   `protobuf:"varint,12,opt,name=repeated,proto3" json:"repeated,omitempty"`                                                                        // an earlier run of the worker may have committed the draft
 	Synced      []*TreeSynced          `protobuf:"bytes,13,rep,name=synced,proto3" json:"synced,omitempty"`                                                                             // of its segments
 	Upload      *ClientUpload          `protobuf:"bytes,17,opt,name=upload,proto3" json:"upload,omitempty"`                                                                             // of a native file that is replaced; needs the feature upload-etags
+	Sequel      bool                   `protobuf:"varint,18,opt,name=sequel,proto3" json:"sequel,omitempty"`                                                                            // its writer has made all of base_tag, and has changed nothing that it had synced
+	// These need the feature pending-truncations.
+	Unclosed   bool        `protobuf:"varint,19,opt,name=unclosed,proto3" json:"unclosed,omitempty"`              // as in TreeInode
+	Truncation *Truncation `protobuf:"bytes,20,opt,name=truncation,proto3" json:"truncation,omitempty"`           // that came before these changes
+	KeepOld    bool        `protobuf:"varint,21,opt,name=keep_old,json=keepOld,proto3" json:"keep_old,omitempty"` // if that takes effect now, the old version becomes a TreeKept
+	Aside      bool        `protobuf:"varint,22,opt,name=aside,proto3" json:"aside,omitempty"`                    // the file stays as it is, and what was written after that truncation becomes a TreeKept
 	// Under write-back:
 	Open bool `protobuf:"varint,14,opt,name=open,proto3" json:"open,omitempty"` // no close or fsync asked for it, so it is uploaded late and holds back nothing
 	// The extents have all bytes of the version base_tag, which so far were in an object alone. It
@@ -1276,6 +1356,41 @@ func (x *TreeCommit) GetUpload() *ClientUpload {
 	return nil
 }
 
+func (x *TreeCommit) GetSequel() bool {
+	if x != nil {
+		return x.Sequel
+	}
+	return false
+}
+
+func (x *TreeCommit) GetUnclosed() bool {
+	if x != nil {
+		return x.Unclosed
+	}
+	return false
+}
+
+func (x *TreeCommit) GetTruncation() *Truncation {
+	if x != nil {
+		return x.Truncation
+	}
+	return nil
+}
+
+func (x *TreeCommit) GetKeepOld() bool {
+	if x != nil {
+		return x.KeepOld
+	}
+	return false
+}
+
+func (x *TreeCommit) GetAside() bool {
+	if x != nil {
+		return x.Aside
+	}
+	return false
+}
+
 func (x *TreeCommit) GetOpen() bool {
 	if x != nil {
 		return x.Open
@@ -1297,6 +1412,144 @@ func (x *TreeCommit) GetStaged() *StoredObject {
 	return nil
 }
 
+// TreeWriterStep is what the writer of an open file tells beside its commits. It changes no byte and no time.
+type TreeWriterStep struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Kind          TreeWriterStep_Kind    `protobuf:"varint,1,opt,name=kind,proto3,enum=millrace.v1.TreeWriterStep_Kind" json:"kind,omitempty"`
+	Inode         uint64                 `protobuf:"varint,2,opt,name=inode,proto3" json:"inode,omitempty"`
+	Truncation    uint64                 `protobuf:"varint,3,opt,name=truncation,proto3" json:"truncation,omitempty"` // its ID
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TreeWriterStep) Reset() {
+	*x = TreeWriterStep{}
+	mi := &file_treestate_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TreeWriterStep) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TreeWriterStep) ProtoMessage() {}
+
+func (x *TreeWriterStep) ProtoReflect() protoreflect.Message {
+	mi := &file_treestate_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TreeWriterStep.ProtoReflect.Descriptor instead.
+func (*TreeWriterStep) Descriptor() ([]byte, []int) {
+	return file_treestate_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *TreeWriterStep) GetKind() TreeWriterStep_Kind {
+	if x != nil {
+		return x.Kind
+	}
+	return TreeWriterStep_KIND_UNSPECIFIED
+}
+
+func (x *TreeWriterStep) GetInode() uint64 {
+	if x != nil {
+		return x.Inode
+	}
+	return 0
+}
+
+func (x *TreeWriterStep) GetTruncation() uint64 {
+	if x != nil {
+		return x.Truncation
+	}
+	return 0
+}
+
+// TreeKept is a version that is kept for recovery.
+type TreeKept struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Number        uint64                 `protobuf:"varint,1,opt,name=number,proto3" json:"number,omitempty"`                   // of its file's inode
+	Inode         *TreeInode             `protobuf:"bytes,2,opt,name=inode,proto3" json:"inode,omitempty"`                      // as if it was removed
+	BaseTag       []byte                 `protobuf:"bytes,3,opt,name=base_tag,json=baseTag,proto3" json:"base_tag,omitempty"`   // of what was put aside: the version that it was to replace
+	Session       uint64                 `protobuf:"varint,4,opt,name=session,proto3" json:"session,omitempty"`                 // of the writer; 0 once that has ended without a close
+	SinceNs       int64                  `protobuf:"fixed64,5,opt,name=since_ns,json=sinceNs,proto3" json:"since_ns,omitempty"` // when that was
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TreeKept) Reset() {
+	*x = TreeKept{}
+	mi := &file_treestate_proto_msgTypes[10]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TreeKept) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TreeKept) ProtoMessage() {}
+
+func (x *TreeKept) ProtoReflect() protoreflect.Message {
+	mi := &file_treestate_proto_msgTypes[10]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TreeKept.ProtoReflect.Descriptor instead.
+func (*TreeKept) Descriptor() ([]byte, []int) {
+	return file_treestate_proto_rawDescGZIP(), []int{10}
+}
+
+func (x *TreeKept) GetNumber() uint64 {
+	if x != nil {
+		return x.Number
+	}
+	return 0
+}
+
+func (x *TreeKept) GetInode() *TreeInode {
+	if x != nil {
+		return x.Inode
+	}
+	return nil
+}
+
+func (x *TreeKept) GetBaseTag() []byte {
+	if x != nil {
+		return x.BaseTag
+	}
+	return nil
+}
+
+func (x *TreeKept) GetSession() uint64 {
+	if x != nil {
+		return x.Session
+	}
+	return 0
+}
+
+func (x *TreeKept) GetSinceNs() int64 {
+	if x != nil {
+		return x.SinceNs
+	}
+	return 0
+}
+
 // TreeExtent says where a range of a file lies; see block.Span.
 type TreeExtent struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1312,7 +1565,7 @@ type TreeExtent struct {
 
 func (x *TreeExtent) Reset() {
 	*x = TreeExtent{}
-	mi := &file_treestate_proto_msgTypes[9]
+	mi := &file_treestate_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1324,7 +1577,7 @@ func (x *TreeExtent) String() string {
 func (*TreeExtent) ProtoMessage() {}
 
 func (x *TreeExtent) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[9]
+	mi := &file_treestate_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1337,7 +1590,7 @@ func (x *TreeExtent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeExtent.ProtoReflect.Descriptor instead.
 func (*TreeExtent) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{9}
+	return file_treestate_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *TreeExtent) GetOffset() int64 {
@@ -1399,7 +1652,7 @@ type TreeSegments struct {
 
 func (x *TreeSegments) Reset() {
 	*x = TreeSegments{}
-	mi := &file_treestate_proto_msgTypes[10]
+	mi := &file_treestate_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1411,7 +1664,7 @@ func (x *TreeSegments) String() string {
 func (*TreeSegments) ProtoMessage() {}
 
 func (x *TreeSegments) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[10]
+	mi := &file_treestate_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1424,7 +1677,7 @@ func (x *TreeSegments) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeSegments.ProtoReflect.Descriptor instead.
 func (*TreeSegments) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{10}
+	return file_treestate_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *TreeSegments) GetAllocate() uint32 {
@@ -1486,7 +1739,7 @@ type TreeSecondaries struct {
 
 func (x *TreeSecondaries) Reset() {
 	*x = TreeSecondaries{}
-	mi := &file_treestate_proto_msgTypes[11]
+	mi := &file_treestate_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1498,7 +1751,7 @@ func (x *TreeSecondaries) String() string {
 func (*TreeSecondaries) ProtoMessage() {}
 
 func (x *TreeSecondaries) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[11]
+	mi := &file_treestate_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1511,7 +1764,7 @@ func (x *TreeSecondaries) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeSecondaries.ProtoReflect.Descriptor instead.
 func (*TreeSecondaries) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{11}
+	return file_treestate_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *TreeSecondaries) GetWorkers() []string {
@@ -1534,7 +1787,7 @@ type TreeSynced struct {
 
 func (x *TreeSynced) Reset() {
 	*x = TreeSynced{}
-	mi := &file_treestate_proto_msgTypes[12]
+	mi := &file_treestate_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1546,7 +1799,7 @@ func (x *TreeSynced) String() string {
 func (*TreeSynced) ProtoMessage() {}
 
 func (x *TreeSynced) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[12]
+	mi := &file_treestate_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1559,7 +1812,7 @@ func (x *TreeSynced) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeSynced.ProtoReflect.Descriptor instead.
 func (*TreeSynced) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{12}
+	return file_treestate_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *TreeSynced) GetSegment() uint64 {
@@ -1603,7 +1856,7 @@ type TreeMove struct {
 
 func (x *TreeMove) Reset() {
 	*x = TreeMove{}
-	mi := &file_treestate_proto_msgTypes[13]
+	mi := &file_treestate_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1615,7 +1868,7 @@ func (x *TreeMove) String() string {
 func (*TreeMove) ProtoMessage() {}
 
 func (x *TreeMove) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[13]
+	mi := &file_treestate_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1628,7 +1881,7 @@ func (x *TreeMove) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeMove.ProtoReflect.Descriptor instead.
 func (*TreeMove) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{13}
+	return file_treestate_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *TreeMove) GetContent() uint64 {
@@ -1667,7 +1920,7 @@ type TreeReplicas struct {
 
 func (x *TreeReplicas) Reset() {
 	*x = TreeReplicas{}
-	mi := &file_treestate_proto_msgTypes[14]
+	mi := &file_treestate_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1679,7 +1932,7 @@ func (x *TreeReplicas) String() string {
 func (*TreeReplicas) ProtoMessage() {}
 
 func (x *TreeReplicas) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[14]
+	mi := &file_treestate_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1692,7 +1945,7 @@ func (x *TreeReplicas) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeReplicas.ProtoReflect.Descriptor instead.
 func (*TreeReplicas) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{14}
+	return file_treestate_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *TreeReplicas) GetSegment() uint64 {
@@ -1752,7 +2005,7 @@ type TreeEncode struct {
 
 func (x *TreeEncode) Reset() {
 	*x = TreeEncode{}
-	mi := &file_treestate_proto_msgTypes[15]
+	mi := &file_treestate_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1764,7 +2017,7 @@ func (x *TreeEncode) String() string {
 func (*TreeEncode) ProtoMessage() {}
 
 func (x *TreeEncode) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[15]
+	mi := &file_treestate_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1777,7 +2030,7 @@ func (x *TreeEncode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeEncode.ProtoReflect.Descriptor instead.
 func (*TreeEncode) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{15}
+	return file_treestate_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *TreeEncode) GetAsk() []uint64 {
@@ -1826,7 +2079,7 @@ type SegmentEncoding struct {
 
 func (x *SegmentEncoding) Reset() {
 	*x = SegmentEncoding{}
-	mi := &file_treestate_proto_msgTypes[16]
+	mi := &file_treestate_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1838,7 +2091,7 @@ func (x *SegmentEncoding) String() string {
 func (*SegmentEncoding) ProtoMessage() {}
 
 func (x *SegmentEncoding) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[16]
+	mi := &file_treestate_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1851,7 +2104,7 @@ func (x *SegmentEncoding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SegmentEncoding.ProtoReflect.Descriptor instead.
 func (*SegmentEncoding) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{16}
+	return file_treestate_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *SegmentEncoding) GetLength() int64 {
@@ -1879,7 +2132,7 @@ type TreeBackup struct {
 
 func (x *TreeBackup) Reset() {
 	*x = TreeBackup{}
-	mi := &file_treestate_proto_msgTypes[17]
+	mi := &file_treestate_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1891,7 +2144,7 @@ func (x *TreeBackup) String() string {
 func (*TreeBackup) ProtoMessage() {}
 
 func (x *TreeBackup) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[17]
+	mi := &file_treestate_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1904,7 +2157,7 @@ func (x *TreeBackup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeBackup.ProtoReflect.Descriptor instead.
 func (*TreeBackup) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{17}
+	return file_treestate_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *TreeBackup) GetTimeNs() int64 {
@@ -1933,7 +2186,7 @@ type TreeBury struct {
 
 func (x *TreeBury) Reset() {
 	*x = TreeBury{}
-	mi := &file_treestate_proto_msgTypes[18]
+	mi := &file_treestate_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1945,7 +2198,7 @@ func (x *TreeBury) String() string {
 func (*TreeBury) ProtoMessage() {}
 
 func (x *TreeBury) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[18]
+	mi := &file_treestate_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1958,7 +2211,7 @@ func (x *TreeBury) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeBury.ProtoReflect.Descriptor instead.
 func (*TreeBury) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{18}
+	return file_treestate_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *TreeBury) GetWorker() string {
@@ -1980,13 +2233,14 @@ type TreePurge struct {
 	state           protoimpl.MessageState `protogen:"open.v1"`
 	Removals        []uint64               `protobuf:"varint,1,rep,packed,name=removals,proto3" json:"removals,omitempty"`
 	BackupsBeforeNs int64                  `protobuf:"fixed64,2,opt,name=backups_before_ns,json=backupsBeforeNs,proto3" json:"backups_before_ns,omitempty"` // replicas that are kept for older backups get their tombstones
+	Kept            uint64                 `protobuf:"varint,3,opt,name=kept,proto3" json:"kept,omitempty"`                                                 // the ID of a TreeKept that is discarded
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
 
 func (x *TreePurge) Reset() {
 	*x = TreePurge{}
-	mi := &file_treestate_proto_msgTypes[19]
+	mi := &file_treestate_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1998,7 +2252,7 @@ func (x *TreePurge) String() string {
 func (*TreePurge) ProtoMessage() {}
 
 func (x *TreePurge) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[19]
+	mi := &file_treestate_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2011,7 +2265,7 @@ func (x *TreePurge) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreePurge.ProtoReflect.Descriptor instead.
 func (*TreePurge) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{19}
+	return file_treestate_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *TreePurge) GetRemovals() []uint64 {
@@ -2024,6 +2278,13 @@ func (x *TreePurge) GetRemovals() []uint64 {
 func (x *TreePurge) GetBackupsBeforeNs() int64 {
 	if x != nil {
 		return x.BackupsBeforeNs
+	}
+	return 0
+}
+
+func (x *TreePurge) GetKept() uint64 {
+	if x != nil {
+		return x.Kept
 	}
 	return 0
 }
@@ -2051,7 +2312,7 @@ type TreeLock struct {
 
 func (x *TreeLock) Reset() {
 	*x = TreeLock{}
-	mi := &file_treestate_proto_msgTypes[20]
+	mi := &file_treestate_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2063,7 +2324,7 @@ func (x *TreeLock) String() string {
 func (*TreeLock) ProtoMessage() {}
 
 func (x *TreeLock) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[20]
+	mi := &file_treestate_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2076,7 +2337,7 @@ func (x *TreeLock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeLock.ProtoReflect.Descriptor instead.
 func (*TreeLock) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{20}
+	return file_treestate_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *TreeLock) GetHolder() uint64 {
@@ -2168,7 +2429,7 @@ type LockRange struct {
 
 func (x *LockRange) Reset() {
 	*x = LockRange{}
-	mi := &file_treestate_proto_msgTypes[21]
+	mi := &file_treestate_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2180,7 +2441,7 @@ func (x *LockRange) String() string {
 func (*LockRange) ProtoMessage() {}
 
 func (x *LockRange) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[21]
+	mi := &file_treestate_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2193,7 +2454,7 @@ func (x *LockRange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LockRange.ProtoReflect.Descriptor instead.
 func (*LockRange) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{21}
+	return file_treestate_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *LockRange) GetStart() uint64 {
@@ -2229,7 +2490,7 @@ type TreeMoveLocks struct {
 
 func (x *TreeMoveLocks) Reset() {
 	*x = TreeMoveLocks{}
-	mi := &file_treestate_proto_msgTypes[22]
+	mi := &file_treestate_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2241,7 +2502,7 @@ func (x *TreeMoveLocks) String() string {
 func (*TreeMoveLocks) ProtoMessage() {}
 
 func (x *TreeMoveLocks) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[22]
+	mi := &file_treestate_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2254,7 +2515,7 @@ func (x *TreeMoveLocks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeMoveLocks.ProtoReflect.Descriptor instead.
 func (*TreeMoveLocks) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{22}
+	return file_treestate_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *TreeMoveLocks) GetFrom() []byte {
@@ -2298,7 +2559,7 @@ type TreeResult struct {
 
 func (x *TreeResult) Reset() {
 	*x = TreeResult{}
-	mi := &file_treestate_proto_msgTypes[23]
+	mi := &file_treestate_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2310,7 +2571,7 @@ func (x *TreeResult) String() string {
 func (*TreeResult) ProtoMessage() {}
 
 func (x *TreeResult) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[23]
+	mi := &file_treestate_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2323,7 +2584,7 @@ func (x *TreeResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeResult.ProtoReflect.Descriptor instead.
 func (*TreeResult) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{23}
+	return file_treestate_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *TreeResult) GetKind() uint32 {
@@ -2436,8 +2697,11 @@ type TreeInode struct {
 	XattrBytes  uint32 `protobuf:"varint,20,opt,name=xattr_bytes,json=xattrBytes,proto3" json:"xattr_bytes,omitempty"`
 	Subdirs     uint32 `protobuf:"varint,21,opt,name=subdirs,proto3" json:"subdirs,omitempty"` // of a directory
 	// It has ever had an exclusive lock of flock(2), and of fcntl(2).
-	Flocked     bool `protobuf:"varint,22,opt,name=flocked,proto3" json:"flocked,omitempty"`
-	RangeLocked bool `protobuf:"varint,23,opt,name=range_locked,json=rangeLocked,proto3" json:"range_locked,omitempty"`
+	Flocked     bool          `protobuf:"varint,22,opt,name=flocked,proto3" json:"flocked,omitempty"`
+	RangeLocked bool          `protobuf:"varint,23,opt,name=range_locked,json=rangeLocked,proto3" json:"range_locked,omitempty"`
+	Edited      bool          `protobuf:"varint,38,opt,name=edited,proto3" json:"edited,omitempty"`          // it was changed after it had been written once, and was not emptied since
+	Unclosed    bool          `protobuf:"varint,39,opt,name=unclosed,proto3" json:"unclosed,omitempty"`      // it is not edited, and its writer still has it open
+	Truncations []*Truncation `protobuf:"bytes,40,rep,name=truncations,proto3" json:"truncations,omitempty"` // that are pending, the oldest first
 	// Under write-back:
 	Unset     uint32 `protobuf:"varint,24,opt,name=unset,proto3" json:"unset,omitempty"`                         // as in Inode
 	Plain     bool   `protobuf:"varint,25,opt,name=plain,proto3" json:"plain,omitempty"`                         // it has no attribute that must outlast its upload
@@ -2455,7 +2719,7 @@ type TreeInode struct {
 
 func (x *TreeInode) Reset() {
 	*x = TreeInode{}
-	mi := &file_treestate_proto_msgTypes[24]
+	mi := &file_treestate_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2467,7 +2731,7 @@ func (x *TreeInode) String() string {
 func (*TreeInode) ProtoMessage() {}
 
 func (x *TreeInode) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[24]
+	mi := &file_treestate_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2480,7 +2744,7 @@ func (x *TreeInode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeInode.ProtoReflect.Descriptor instead.
 func (*TreeInode) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{24}
+	return file_treestate_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *TreeInode) GetVolume() uint64 {
@@ -2679,6 +2943,27 @@ func (x *TreeInode) GetRangeLocked() bool {
 	return false
 }
 
+func (x *TreeInode) GetEdited() bool {
+	if x != nil {
+		return x.Edited
+	}
+	return false
+}
+
+func (x *TreeInode) GetUnclosed() bool {
+	if x != nil {
+		return x.Unclosed
+	}
+	return false
+}
+
+func (x *TreeInode) GetTruncations() []*Truncation {
+	if x != nil {
+		return x.Truncations
+	}
+	return nil
+}
+
 func (x *TreeInode) GetUnset() uint32 {
 	if x != nil {
 		return x.Unset
@@ -2764,7 +3049,7 @@ type TreeContent struct {
 
 func (x *TreeContent) Reset() {
 	*x = TreeContent{}
-	mi := &file_treestate_proto_msgTypes[25]
+	mi := &file_treestate_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2776,7 +3061,7 @@ func (x *TreeContent) String() string {
 func (*TreeContent) ProtoMessage() {}
 
 func (x *TreeContent) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[25]
+	mi := &file_treestate_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2789,7 +3074,7 @@ func (x *TreeContent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeContent.ProtoReflect.Descriptor instead.
 func (*TreeContent) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{25}
+	return file_treestate_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *TreeContent) GetVolume() uint64 {
@@ -2893,7 +3178,7 @@ type TreeVolume struct {
 
 func (x *TreeVolume) Reset() {
 	*x = TreeVolume{}
-	mi := &file_treestate_proto_msgTypes[26]
+	mi := &file_treestate_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2905,7 +3190,7 @@ func (x *TreeVolume) String() string {
 func (*TreeVolume) ProtoMessage() {}
 
 func (x *TreeVolume) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[26]
+	mi := &file_treestate_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2918,7 +3203,7 @@ func (x *TreeVolume) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeVolume.ProtoReflect.Descriptor instead.
 func (*TreeVolume) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{26}
+	return file_treestate_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *TreeVolume) GetRoot() uint64 {
@@ -3034,7 +3319,7 @@ type TreeRounds struct {
 
 func (x *TreeRounds) Reset() {
 	*x = TreeRounds{}
-	mi := &file_treestate_proto_msgTypes[27]
+	mi := &file_treestate_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3046,7 +3331,7 @@ func (x *TreeRounds) String() string {
 func (*TreeRounds) ProtoMessage() {}
 
 func (x *TreeRounds) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[27]
+	mi := &file_treestate_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3059,7 +3344,7 @@ func (x *TreeRounds) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeRounds.ProtoReflect.Descriptor instead.
 func (*TreeRounds) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{27}
+	return file_treestate_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *TreeRounds) GetCut() uint64 {
@@ -3120,7 +3405,7 @@ type StoredObject struct {
 
 func (x *StoredObject) Reset() {
 	*x = StoredObject{}
-	mi := &file_treestate_proto_msgTypes[28]
+	mi := &file_treestate_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3132,7 +3417,7 @@ func (x *StoredObject) String() string {
 func (*StoredObject) ProtoMessage() {}
 
 func (x *StoredObject) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[28]
+	mi := &file_treestate_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3145,7 +3430,7 @@ func (x *StoredObject) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StoredObject.ProtoReflect.Descriptor instead.
 func (*StoredObject) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{28}
+	return file_treestate_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *StoredObject) GetPath() []byte {
@@ -3201,7 +3486,7 @@ type TreeBelow struct {
 
 func (x *TreeBelow) Reset() {
 	*x = TreeBelow{}
-	mi := &file_treestate_proto_msgTypes[29]
+	mi := &file_treestate_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3213,7 +3498,7 @@ func (x *TreeBelow) String() string {
 func (*TreeBelow) ProtoMessage() {}
 
 func (x *TreeBelow) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[29]
+	mi := &file_treestate_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3226,7 +3511,7 @@ func (x *TreeBelow) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeBelow.ProtoReflect.Descriptor instead.
 func (*TreeBelow) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{29}
+	return file_treestate_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *TreeBelow) GetSeen() uint64 {
@@ -3260,7 +3545,7 @@ type TreeAdopt struct {
 
 func (x *TreeAdopt) Reset() {
 	*x = TreeAdopt{}
-	mi := &file_treestate_proto_msgTypes[30]
+	mi := &file_treestate_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3272,7 +3557,7 @@ func (x *TreeAdopt) String() string {
 func (*TreeAdopt) ProtoMessage() {}
 
 func (x *TreeAdopt) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[30]
+	mi := &file_treestate_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3285,7 +3570,7 @@ func (x *TreeAdopt) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeAdopt.ProtoReflect.Descriptor instead.
 func (*TreeAdopt) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{30}
+	return file_treestate_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *TreeAdopt) GetObject() *StoredObject {
@@ -3377,7 +3662,7 @@ type TreeKey struct {
 
 func (x *TreeKey) Reset() {
 	*x = TreeKey{}
-	mi := &file_treestate_proto_msgTypes[31]
+	mi := &file_treestate_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3389,7 +3674,7 @@ func (x *TreeKey) String() string {
 func (*TreeKey) ProtoMessage() {}
 
 func (x *TreeKey) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[31]
+	mi := &file_treestate_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3402,7 +3687,7 @@ func (x *TreeKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeKey.ProtoReflect.Descriptor instead.
 func (*TreeKey) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{31}
+	return file_treestate_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *TreeKey) GetTag() []byte {
@@ -3575,7 +3860,7 @@ type TreePinned struct {
 
 func (x *TreePinned) Reset() {
 	*x = TreePinned{}
-	mi := &file_treestate_proto_msgTypes[32]
+	mi := &file_treestate_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3587,7 +3872,7 @@ func (x *TreePinned) String() string {
 func (*TreePinned) ProtoMessage() {}
 
 func (x *TreePinned) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[32]
+	mi := &file_treestate_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3600,7 +3885,7 @@ func (x *TreePinned) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreePinned.ProtoReflect.Descriptor instead.
 func (*TreePinned) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{32}
+	return file_treestate_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *TreePinned) GetId() uint64 {
@@ -3665,7 +3950,7 @@ type TreeState struct {
 
 func (x *TreeState) Reset() {
 	*x = TreeState{}
-	mi := &file_treestate_proto_msgTypes[33]
+	mi := &file_treestate_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3677,7 +3962,7 @@ func (x *TreeState) String() string {
 func (*TreeState) ProtoMessage() {}
 
 func (x *TreeState) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[33]
+	mi := &file_treestate_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3690,7 +3975,7 @@ func (x *TreeState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeState.ProtoReflect.Descriptor instead.
 func (*TreeState) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{33}
+	return file_treestate_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *TreeState) GetContent() uint64 {
@@ -3734,7 +4019,7 @@ type TreeBacklog struct {
 
 func (x *TreeBacklog) Reset() {
 	*x = TreeBacklog{}
-	mi := &file_treestate_proto_msgTypes[34]
+	mi := &file_treestate_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3746,7 +4031,7 @@ func (x *TreeBacklog) String() string {
 func (*TreeBacklog) ProtoMessage() {}
 
 func (x *TreeBacklog) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[34]
+	mi := &file_treestate_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3759,7 +4044,7 @@ func (x *TreeBacklog) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeBacklog.ProtoReflect.Descriptor instead.
 func (*TreeBacklog) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{34}
+	return file_treestate_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *TreeBacklog) GetOrder() uint64 {
@@ -3802,7 +4087,7 @@ type TreeKeySteps struct {
 
 func (x *TreeKeySteps) Reset() {
 	*x = TreeKeySteps{}
-	mi := &file_treestate_proto_msgTypes[35]
+	mi := &file_treestate_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3814,7 +4099,7 @@ func (x *TreeKeySteps) String() string {
 func (*TreeKeySteps) ProtoMessage() {}
 
 func (x *TreeKeySteps) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[35]
+	mi := &file_treestate_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3827,7 +4112,7 @@ func (x *TreeKeySteps) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeKeySteps.ProtoReflect.Descriptor instead.
 func (*TreeKeySteps) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{35}
+	return file_treestate_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *TreeKeySteps) GetSteps() []*TreeKeyStep {
@@ -3869,7 +4154,7 @@ type TreeKeyStep struct {
 
 func (x *TreeKeyStep) Reset() {
 	*x = TreeKeyStep{}
-	mi := &file_treestate_proto_msgTypes[36]
+	mi := &file_treestate_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3881,7 +4166,7 @@ func (x *TreeKeyStep) String() string {
 func (*TreeKeyStep) ProtoMessage() {}
 
 func (x *TreeKeyStep) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[36]
+	mi := &file_treestate_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3894,7 +4179,7 @@ func (x *TreeKeyStep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeKeyStep.ProtoReflect.Descriptor instead.
 func (*TreeKeyStep) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{36}
+	return file_treestate_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *TreeKeyStep) GetKind() TreeKeyStep_Kind {
@@ -3982,7 +4267,7 @@ type TreeSegment struct {
 
 func (x *TreeSegment) Reset() {
 	*x = TreeSegment{}
-	mi := &file_treestate_proto_msgTypes[37]
+	mi := &file_treestate_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3994,7 +4279,7 @@ func (x *TreeSegment) String() string {
 func (*TreeSegment) ProtoMessage() {}
 
 func (x *TreeSegment) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[37]
+	mi := &file_treestate_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4007,7 +4292,7 @@ func (x *TreeSegment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeSegment.ProtoReflect.Descriptor instead.
 func (*TreeSegment) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{37}
+	return file_treestate_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *TreeSegment) GetVolume() uint64 {
@@ -4115,7 +4400,7 @@ type TreeReplica struct {
 
 func (x *TreeReplica) Reset() {
 	*x = TreeReplica{}
-	mi := &file_treestate_proto_msgTypes[38]
+	mi := &file_treestate_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4127,7 +4412,7 @@ func (x *TreeReplica) String() string {
 func (*TreeReplica) ProtoMessage() {}
 
 func (x *TreeReplica) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[38]
+	mi := &file_treestate_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4140,7 +4425,7 @@ func (x *TreeReplica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeReplica.ProtoReflect.Descriptor instead.
 func (*TreeReplica) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{38}
+	return file_treestate_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *TreeReplica) GetWorker() string {
@@ -4192,7 +4477,7 @@ type TreeSession struct {
 
 func (x *TreeSession) Reset() {
 	*x = TreeSession{}
-	mi := &file_treestate_proto_msgTypes[39]
+	mi := &file_treestate_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4204,7 +4489,7 @@ func (x *TreeSession) String() string {
 func (*TreeSession) ProtoMessage() {}
 
 func (x *TreeSession) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[39]
+	mi := &file_treestate_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4217,7 +4502,7 @@ func (x *TreeSession) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeSession.ProtoReflect.Descriptor instead.
 func (*TreeSession) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{39}
+	return file_treestate_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *TreeSession) GetOwner() string {
@@ -4286,7 +4571,7 @@ type TreeSnapshot struct {
 
 func (x *TreeSnapshot) Reset() {
 	*x = TreeSnapshot{}
-	mi := &file_treestate_proto_msgTypes[40]
+	mi := &file_treestate_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4298,7 +4583,7 @@ func (x *TreeSnapshot) String() string {
 func (*TreeSnapshot) ProtoMessage() {}
 
 func (x *TreeSnapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[40]
+	mi := &file_treestate_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4311,7 +4596,7 @@ func (x *TreeSnapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeSnapshot.ProtoReflect.Descriptor instead.
 func (*TreeSnapshot) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{40}
+	return file_treestate_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *TreeSnapshot) GetVolume() uint64 {
@@ -4481,7 +4766,7 @@ type SnapshotTotals struct {
 
 func (x *SnapshotTotals) Reset() {
 	*x = SnapshotTotals{}
-	mi := &file_treestate_proto_msgTypes[41]
+	mi := &file_treestate_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4493,7 +4778,7 @@ func (x *SnapshotTotals) String() string {
 func (*SnapshotTotals) ProtoMessage() {}
 
 func (x *SnapshotTotals) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[41]
+	mi := &file_treestate_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4506,7 +4791,7 @@ func (x *SnapshotTotals) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotTotals.ProtoReflect.Descriptor instead.
 func (*SnapshotTotals) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{41}
+	return file_treestate_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *SnapshotTotals) GetFiles() int64 {
@@ -4557,7 +4842,7 @@ type TreeSchedule struct {
 
 func (x *TreeSchedule) Reset() {
 	*x = TreeSchedule{}
-	mi := &file_treestate_proto_msgTypes[42]
+	mi := &file_treestate_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4569,7 +4854,7 @@ func (x *TreeSchedule) String() string {
 func (*TreeSchedule) ProtoMessage() {}
 
 func (x *TreeSchedule) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[42]
+	mi := &file_treestate_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4582,7 +4867,7 @@ func (x *TreeSchedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeSchedule.ProtoReflect.Descriptor instead.
 func (*TreeSchedule) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{42}
+	return file_treestate_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *TreeSchedule) GetVolume() uint64 {
@@ -4689,7 +4974,7 @@ type TreeSnapshotStep struct {
 
 func (x *TreeSnapshotStep) Reset() {
 	*x = TreeSnapshotStep{}
-	mi := &file_treestate_proto_msgTypes[43]
+	mi := &file_treestate_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4701,7 +4986,7 @@ func (x *TreeSnapshotStep) String() string {
 func (*TreeSnapshotStep) ProtoMessage() {}
 
 func (x *TreeSnapshotStep) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[43]
+	mi := &file_treestate_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4714,7 +4999,7 @@ func (x *TreeSnapshotStep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeSnapshotStep.ProtoReflect.Descriptor instead.
 func (*TreeSnapshotStep) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{43}
+	return file_treestate_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *TreeSnapshotStep) GetId() uint64 {
@@ -4939,7 +5224,7 @@ type TreeNodes struct {
 
 func (x *TreeNodes) Reset() {
 	*x = TreeNodes{}
-	mi := &file_treestate_proto_msgTypes[44]
+	mi := &file_treestate_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4951,7 +5236,7 @@ func (x *TreeNodes) String() string {
 func (*TreeNodes) ProtoMessage() {}
 
 func (x *TreeNodes) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[44]
+	mi := &file_treestate_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4964,7 +5249,7 @@ func (x *TreeNodes) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeNodes.ProtoReflect.Descriptor instead.
 func (*TreeNodes) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{44}
+	return file_treestate_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *TreeNodes) GetNodes() []*TreeNode {
@@ -4989,7 +5274,7 @@ type TreeNode struct {
 
 func (x *TreeNode) Reset() {
 	*x = TreeNode{}
-	mi := &file_treestate_proto_msgTypes[45]
+	mi := &file_treestate_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5001,7 +5286,7 @@ func (x *TreeNode) String() string {
 func (*TreeNode) ProtoMessage() {}
 
 func (x *TreeNode) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[45]
+	mi := &file_treestate_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5014,7 +5299,7 @@ func (x *TreeNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeNode.ProtoReflect.Descriptor instead.
 func (*TreeNode) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{45}
+	return file_treestate_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *TreeNode) GetIndex() uint64 {
@@ -5063,7 +5348,8 @@ var File_treestate_proto protoreflect.FileDescriptor
 
 const file_treestate_proto_rawDesc = "" +
 	"\n" +
-	"\x0ftreestate.proto\x12\vmillrace.v1\x1a\fcommon.proto\"\xe9\t\n" +
+	"\x0ftreestate.proto\x12\vmillrace.v1\x1a\fcommon.proto\"\xa9\n" +
+	"\n" +
 	"\x06TreeOp\x12\x16\n" +
 	"\x06volume\x18\x01 \x01(\x04R\x06volume\x12(\n" +
 	"\x05stamp\x18\x02 \x01(\v2\x12.millrace.v1.StampR\x05stamp\x12\x14\n" +
@@ -5098,7 +5384,9 @@ const file_treestate_proto_rawDesc = "" +
 	"move_locks\x18\x18 \x01(\v2\x1a.millrace.v1.TreeMoveLocksH\x00R\tmoveLocks\x128\n" +
 	"\tkey_steps\x18\x19 \x01(\v2\x19.millrace.v1.TreeKeyStepsH\x00R\bkeySteps\x12;\n" +
 	"\bsnapshot\x18\x1a \x01(\v2\x1d.millrace.v1.TreeSnapshotStepH\x00R\bsnapshot\x121\n" +
-	"\x06encode\x18\x1b \x01(\v2\x17.millrace.v1.TreeEncodeH\x00R\x06encodeB\b\n" +
+	"\x06encode\x18\x1b \x01(\v2\x17.millrace.v1.TreeEncodeH\x00R\x06encode\x12>\n" +
+	"\vwriter_step\x18\x1d \x01(\v2\x1b.millrace.v1.TreeWriterStepH\x00R\n" +
+	"writerStepB\b\n" +
 	"\x06change\"O\n" +
 	"\x05Stamp\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x16\n" +
@@ -5147,7 +5435,7 @@ const file_treestate_proto_rawDesc = "" +
 	"\x0exattrs_missing\x18\x04 \x01(\bR\rxattrsMissing\x12%\n" +
 	"\x0exattrs_present\x18\x05 \x01(\bR\rxattrsPresent\x12%\n" +
 	"\x02at\x18\x06 \x01(\v2\x15.millrace.v1.TreeNameR\x02at\x12\x16\n" +
-	"\x06closed\x18\a \x01(\bR\x06closed\"\xc1\x05\n" +
+	"\x06closed\x18\a \x01(\bR\x06closed\"\xdf\x06\n" +
 	"\n" +
 	"TreeCommit\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12%\n" +
@@ -5165,7 +5453,14 @@ const file_treestate_proto_rawDesc = "" +
 	"\x05draft\x18\v \x01(\x06R\x05draft\x12\x1a\n" +
 	"\brepeated\x18\f \x01(\bR\brepeated\x12/\n" +
 	"\x06synced\x18\r \x03(\v2\x17.millrace.v1.TreeSyncedR\x06synced\x121\n" +
-	"\x06upload\x18\x11 \x01(\v2\x19.millrace.v1.ClientUploadR\x06upload\x12\x12\n" +
+	"\x06upload\x18\x11 \x01(\v2\x19.millrace.v1.ClientUploadR\x06upload\x12\x16\n" +
+	"\x06sequel\x18\x12 \x01(\bR\x06sequel\x12\x1a\n" +
+	"\bunclosed\x18\x13 \x01(\bR\bunclosed\x127\n" +
+	"\n" +
+	"truncation\x18\x14 \x01(\v2\x17.millrace.v1.TruncationR\n" +
+	"truncation\x12\x19\n" +
+	"\bkeep_old\x18\x15 \x01(\bR\akeepOld\x12\x14\n" +
+	"\x05aside\x18\x16 \x01(\bR\x05aside\x12\x12\n" +
 	"\x04open\x18\x0e \x01(\bR\x04open\x12\x17\n" +
 	"\acopy_up\x18\x0f \x01(\bR\x06copyUp\x121\n" +
 	"\x06staged\x18\x10 \x01(\v2\x19.millrace.v1.StoredObjectR\x06staged\x1a:\n" +
@@ -5173,7 +5468,28 @@ const file_treestate_proto_rawDesc = "" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01B\x06\n" +
 	"\x04_cutB\x0e\n" +
-	"\f_append_from\"\x9e\x01\n" +
+	"\f_append_from\"\xf0\x01\n" +
+	"\x0eTreeWriterStep\x124\n" +
+	"\x04kind\x18\x01 \x01(\x0e2 .millrace.v1.TreeWriterStep.KindR\x04kind\x12\x14\n" +
+	"\x05inode\x18\x02 \x01(\x04R\x05inode\x12\x1e\n" +
+	"\n" +
+	"truncation\x18\x03 \x01(\x04R\n" +
+	"truncation\"r\n" +
+	"\x04Kind\x12\x14\n" +
+	"\x10KIND_UNSPECIFIED\x10\x00\x12\x11\n" +
+	"\rKIND_TRUNCATE\x10\x01\x12\x0e\n" +
+	"\n" +
+	"KIND_AWAIT\x10\x02\x12\x10\n" +
+	"\fKIND_ABANDON\x10\x03\x12\x0f\n" +
+	"\vKIND_FINISH\x10\x04\x12\x0e\n" +
+	"\n" +
+	"KIND_CLOSE\x10\x05\"\xa0\x01\n" +
+	"\bTreeKept\x12\x16\n" +
+	"\x06number\x18\x01 \x01(\x04R\x06number\x12,\n" +
+	"\x05inode\x18\x02 \x01(\v2\x16.millrace.v1.TreeInodeR\x05inode\x12\x19\n" +
+	"\bbase_tag\x18\x03 \x01(\fR\abaseTag\x12\x18\n" +
+	"\asession\x18\x04 \x01(\x04R\asession\x12\x19\n" +
+	"\bsince_ns\x18\x05 \x01(\x10R\asinceNs\"\x9e\x01\n" +
 	"\n" +
 	"TreeExtent\x12\x16\n" +
 	"\x06offset\x18\x01 \x01(\x03R\x06offset\x12\x16\n" +
@@ -5228,10 +5544,11 @@ const file_treestate_proto_rawDesc = "" +
 	"\acounter\x18\x02 \x01(\x04R\acounter\">\n" +
 	"\bTreeBury\x12\x16\n" +
 	"\x06worker\x18\x01 \x01(\tR\x06worker\x12\x1a\n" +
-	"\breplicas\x18\x02 \x03(\x04R\breplicas\"S\n" +
+	"\breplicas\x18\x02 \x03(\x04R\breplicas\"g\n" +
 	"\tTreePurge\x12\x1a\n" +
 	"\bremovals\x18\x01 \x03(\x04R\bremovals\x12*\n" +
-	"\x11backups_before_ns\x18\x02 \x01(\x10R\x0fbackupsBeforeNs\"\x97\x02\n" +
+	"\x11backups_before_ns\x18\x02 \x01(\x10R\x0fbackupsBeforeNs\x12\x12\n" +
+	"\x04kept\x18\x03 \x01(\x04R\x04kept\"\x97\x02\n" +
 	"\bTreeLock\x12\x16\n" +
 	"\x06holder\x18\x01 \x01(\x06R\x06holder\x12.\n" +
 	"\x06ranges\x18\x02 \x03(\v2\x16.millrace.v1.LockRangeR\x06ranges\x12\x14\n" +
@@ -5266,7 +5583,7 @@ const file_treestate_proto_rawDesc = "" +
 	"\boutdated\x18\t \x01(\bR\boutdated\x12\"\n" +
 	"\rneeds_copy_up\x18\n" +
 	" \x01(\bR\vneedsCopyUp\x12\x1a\n" +
-	"\battempts\x18\v \x03(\x04R\battempts\"\xad\a\n" +
+	"\battempts\x18\v \x03(\x04R\battempts\"\x9c\b\n" +
 	"\tTreeInode\x12\x16\n" +
 	"\x06volume\x18\x01 \x01(\x04R\x06volume\x12\x12\n" +
 	"\x04mode\x18\x02 \x01(\rR\x04mode\x12\x10\n" +
@@ -5298,7 +5615,10 @@ const file_treestate_proto_rawDesc = "" +
 	"xattrBytes\x12\x18\n" +
 	"\asubdirs\x18\x15 \x01(\rR\asubdirs\x12\x18\n" +
 	"\aflocked\x18\x16 \x01(\bR\aflocked\x12!\n" +
-	"\frange_locked\x18\x17 \x01(\bR\vrangeLocked\x12\x14\n" +
+	"\frange_locked\x18\x17 \x01(\bR\vrangeLocked\x12\x16\n" +
+	"\x06edited\x18& \x01(\bR\x06edited\x12\x1a\n" +
+	"\bunclosed\x18' \x01(\bR\bunclosed\x129\n" +
+	"\vtruncations\x18( \x03(\v2\x17.millrace.v1.TruncationR\vtruncations\x12\x14\n" +
 	"\x05unset\x18\x18 \x01(\rR\x05unset\x12\x14\n" +
 	"\x05plain\x18\x19 \x01(\bR\x05plain\x12\x10\n" +
 	"\x03own\x18\x1a \x01(\bR\x03own\x12\x1d\n" +
@@ -5573,152 +5893,161 @@ func file_treestate_proto_rawDescGZIP() []byte {
 	return file_treestate_proto_rawDescData
 }
 
-var file_treestate_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_treestate_proto_msgTypes = make([]protoimpl.MessageInfo, 49)
+var file_treestate_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
+var file_treestate_proto_msgTypes = make([]protoimpl.MessageInfo, 51)
 var file_treestate_proto_goTypes = []any{
 	(SnapshotMethod)(0),      // 0: millrace.v1.SnapshotMethod
-	(TreeKeyStep_Kind)(0),    // 1: millrace.v1.TreeKeyStep.Kind
-	(*TreeOp)(nil),           // 2: millrace.v1.TreeOp
-	(*Stamp)(nil),            // 3: millrace.v1.Stamp
-	(*TreeName)(nil),         // 4: millrace.v1.TreeName
-	(*TreeMake)(nil),         // 5: millrace.v1.TreeMake
-	(*TreeLink)(nil),         // 6: millrace.v1.TreeLink
-	(*TreeUnlink)(nil),       // 7: millrace.v1.TreeUnlink
-	(*TreeRename)(nil),       // 8: millrace.v1.TreeRename
-	(*TreeSetAttr)(nil),      // 9: millrace.v1.TreeSetAttr
-	(*TreeCommit)(nil),       // 10: millrace.v1.TreeCommit
-	(*TreeExtent)(nil),       // 11: millrace.v1.TreeExtent
-	(*TreeSegments)(nil),     // 12: millrace.v1.TreeSegments
-	(*TreeSecondaries)(nil),  // 13: millrace.v1.TreeSecondaries
-	(*TreeSynced)(nil),       // 14: millrace.v1.TreeSynced
-	(*TreeMove)(nil),         // 15: millrace.v1.TreeMove
-	(*TreeReplicas)(nil),     // 16: millrace.v1.TreeReplicas
-	(*TreeEncode)(nil),       // 17: millrace.v1.TreeEncode
-	(*SegmentEncoding)(nil),  // 18: millrace.v1.SegmentEncoding
-	(*TreeBackup)(nil),       // 19: millrace.v1.TreeBackup
-	(*TreeBury)(nil),         // 20: millrace.v1.TreeBury
-	(*TreePurge)(nil),        // 21: millrace.v1.TreePurge
-	(*TreeLock)(nil),         // 22: millrace.v1.TreeLock
-	(*LockRange)(nil),        // 23: millrace.v1.LockRange
-	(*TreeMoveLocks)(nil),    // 24: millrace.v1.TreeMoveLocks
-	(*TreeResult)(nil),       // 25: millrace.v1.TreeResult
-	(*TreeInode)(nil),        // 26: millrace.v1.TreeInode
-	(*TreeContent)(nil),      // 27: millrace.v1.TreeContent
-	(*TreeVolume)(nil),       // 28: millrace.v1.TreeVolume
-	(*TreeRounds)(nil),       // 29: millrace.v1.TreeRounds
-	(*StoredObject)(nil),     // 30: millrace.v1.StoredObject
-	(*TreeBelow)(nil),        // 31: millrace.v1.TreeBelow
-	(*TreeAdopt)(nil),        // 32: millrace.v1.TreeAdopt
-	(*TreeKey)(nil),          // 33: millrace.v1.TreeKey
-	(*TreePinned)(nil),       // 34: millrace.v1.TreePinned
-	(*TreeState)(nil),        // 35: millrace.v1.TreeState
-	(*TreeBacklog)(nil),      // 36: millrace.v1.TreeBacklog
-	(*TreeKeySteps)(nil),     // 37: millrace.v1.TreeKeySteps
-	(*TreeKeyStep)(nil),      // 38: millrace.v1.TreeKeyStep
-	(*TreeSegment)(nil),      // 39: millrace.v1.TreeSegment
-	(*TreeReplica)(nil),      // 40: millrace.v1.TreeReplica
-	(*TreeSession)(nil),      // 41: millrace.v1.TreeSession
-	(*TreeSnapshot)(nil),     // 42: millrace.v1.TreeSnapshot
-	(*SnapshotTotals)(nil),   // 43: millrace.v1.SnapshotTotals
-	(*TreeSchedule)(nil),     // 44: millrace.v1.TreeSchedule
-	(*TreeSnapshotStep)(nil), // 45: millrace.v1.TreeSnapshotStep
-	(*TreeNodes)(nil),        // 46: millrace.v1.TreeNodes
-	(*TreeNode)(nil),         // 47: millrace.v1.TreeNode
-	nil,                      // 48: millrace.v1.TreeCommit.HeadersEntry
-	nil,                      // 49: millrace.v1.TreeSynced.LengthsEntry
-	nil,                      // 50: millrace.v1.TreeContent.HeadersEntry
-	(*AttrChange)(nil),       // 51: millrace.v1.AttrChange
-	(*ClientUpload)(nil),     // 52: millrace.v1.ClientUpload
-	(*ClientParts)(nil),      // 53: millrace.v1.ClientParts
-	(*Xattr)(nil),            // 54: millrace.v1.Xattr
+	(TreeWriterStep_Kind)(0), // 1: millrace.v1.TreeWriterStep.Kind
+	(TreeKeyStep_Kind)(0),    // 2: millrace.v1.TreeKeyStep.Kind
+	(*TreeOp)(nil),           // 3: millrace.v1.TreeOp
+	(*Stamp)(nil),            // 4: millrace.v1.Stamp
+	(*TreeName)(nil),         // 5: millrace.v1.TreeName
+	(*TreeMake)(nil),         // 6: millrace.v1.TreeMake
+	(*TreeLink)(nil),         // 7: millrace.v1.TreeLink
+	(*TreeUnlink)(nil),       // 8: millrace.v1.TreeUnlink
+	(*TreeRename)(nil),       // 9: millrace.v1.TreeRename
+	(*TreeSetAttr)(nil),      // 10: millrace.v1.TreeSetAttr
+	(*TreeCommit)(nil),       // 11: millrace.v1.TreeCommit
+	(*TreeWriterStep)(nil),   // 12: millrace.v1.TreeWriterStep
+	(*TreeKept)(nil),         // 13: millrace.v1.TreeKept
+	(*TreeExtent)(nil),       // 14: millrace.v1.TreeExtent
+	(*TreeSegments)(nil),     // 15: millrace.v1.TreeSegments
+	(*TreeSecondaries)(nil),  // 16: millrace.v1.TreeSecondaries
+	(*TreeSynced)(nil),       // 17: millrace.v1.TreeSynced
+	(*TreeMove)(nil),         // 18: millrace.v1.TreeMove
+	(*TreeReplicas)(nil),     // 19: millrace.v1.TreeReplicas
+	(*TreeEncode)(nil),       // 20: millrace.v1.TreeEncode
+	(*SegmentEncoding)(nil),  // 21: millrace.v1.SegmentEncoding
+	(*TreeBackup)(nil),       // 22: millrace.v1.TreeBackup
+	(*TreeBury)(nil),         // 23: millrace.v1.TreeBury
+	(*TreePurge)(nil),        // 24: millrace.v1.TreePurge
+	(*TreeLock)(nil),         // 25: millrace.v1.TreeLock
+	(*LockRange)(nil),        // 26: millrace.v1.LockRange
+	(*TreeMoveLocks)(nil),    // 27: millrace.v1.TreeMoveLocks
+	(*TreeResult)(nil),       // 28: millrace.v1.TreeResult
+	(*TreeInode)(nil),        // 29: millrace.v1.TreeInode
+	(*TreeContent)(nil),      // 30: millrace.v1.TreeContent
+	(*TreeVolume)(nil),       // 31: millrace.v1.TreeVolume
+	(*TreeRounds)(nil),       // 32: millrace.v1.TreeRounds
+	(*StoredObject)(nil),     // 33: millrace.v1.StoredObject
+	(*TreeBelow)(nil),        // 34: millrace.v1.TreeBelow
+	(*TreeAdopt)(nil),        // 35: millrace.v1.TreeAdopt
+	(*TreeKey)(nil),          // 36: millrace.v1.TreeKey
+	(*TreePinned)(nil),       // 37: millrace.v1.TreePinned
+	(*TreeState)(nil),        // 38: millrace.v1.TreeState
+	(*TreeBacklog)(nil),      // 39: millrace.v1.TreeBacklog
+	(*TreeKeySteps)(nil),     // 40: millrace.v1.TreeKeySteps
+	(*TreeKeyStep)(nil),      // 41: millrace.v1.TreeKeyStep
+	(*TreeSegment)(nil),      // 42: millrace.v1.TreeSegment
+	(*TreeReplica)(nil),      // 43: millrace.v1.TreeReplica
+	(*TreeSession)(nil),      // 44: millrace.v1.TreeSession
+	(*TreeSnapshot)(nil),     // 45: millrace.v1.TreeSnapshot
+	(*SnapshotTotals)(nil),   // 46: millrace.v1.SnapshotTotals
+	(*TreeSchedule)(nil),     // 47: millrace.v1.TreeSchedule
+	(*TreeSnapshotStep)(nil), // 48: millrace.v1.TreeSnapshotStep
+	(*TreeNodes)(nil),        // 49: millrace.v1.TreeNodes
+	(*TreeNode)(nil),         // 50: millrace.v1.TreeNode
+	nil,                      // 51: millrace.v1.TreeCommit.HeadersEntry
+	nil,                      // 52: millrace.v1.TreeSynced.LengthsEntry
+	nil,                      // 53: millrace.v1.TreeContent.HeadersEntry
+	(*AttrChange)(nil),       // 54: millrace.v1.AttrChange
+	(*ClientUpload)(nil),     // 55: millrace.v1.ClientUpload
+	(*Truncation)(nil),       // 56: millrace.v1.Truncation
+	(*ClientParts)(nil),      // 57: millrace.v1.ClientParts
+	(*Xattr)(nil),            // 58: millrace.v1.Xattr
 }
 var file_treestate_proto_depIdxs = []int32{
-	3,  // 0: millrace.v1.TreeOp.stamp:type_name -> millrace.v1.Stamp
-	31, // 1: millrace.v1.TreeOp.below:type_name -> millrace.v1.TreeBelow
-	5,  // 2: millrace.v1.TreeOp.make:type_name -> millrace.v1.TreeMake
-	6,  // 3: millrace.v1.TreeOp.link:type_name -> millrace.v1.TreeLink
-	7,  // 4: millrace.v1.TreeOp.unlink:type_name -> millrace.v1.TreeUnlink
-	8,  // 5: millrace.v1.TreeOp.rename:type_name -> millrace.v1.TreeRename
-	9,  // 6: millrace.v1.TreeOp.set_attr:type_name -> millrace.v1.TreeSetAttr
-	10, // 7: millrace.v1.TreeOp.commit:type_name -> millrace.v1.TreeCommit
-	41, // 8: millrace.v1.TreeOp.open_session:type_name -> millrace.v1.TreeSession
-	12, // 9: millrace.v1.TreeOp.segments:type_name -> millrace.v1.TreeSegments
-	21, // 10: millrace.v1.TreeOp.purge:type_name -> millrace.v1.TreePurge
-	16, // 11: millrace.v1.TreeOp.replicas:type_name -> millrace.v1.TreeReplicas
-	19, // 12: millrace.v1.TreeOp.backup:type_name -> millrace.v1.TreeBackup
-	20, // 13: millrace.v1.TreeOp.bury:type_name -> millrace.v1.TreeBury
-	22, // 14: millrace.v1.TreeOp.lock:type_name -> millrace.v1.TreeLock
-	24, // 15: millrace.v1.TreeOp.move_locks:type_name -> millrace.v1.TreeMoveLocks
-	37, // 16: millrace.v1.TreeOp.key_steps:type_name -> millrace.v1.TreeKeySteps
-	45, // 17: millrace.v1.TreeOp.snapshot:type_name -> millrace.v1.TreeSnapshotStep
-	17, // 18: millrace.v1.TreeOp.encode:type_name -> millrace.v1.TreeEncode
-	4,  // 19: millrace.v1.TreeMake.at:type_name -> millrace.v1.TreeName
-	51, // 20: millrace.v1.TreeMake.attr:type_name -> millrace.v1.AttrChange
-	4,  // 21: millrace.v1.TreeLink.at:type_name -> millrace.v1.TreeName
-	4,  // 22: millrace.v1.TreeUnlink.at:type_name -> millrace.v1.TreeName
-	4,  // 23: millrace.v1.TreeRename.from:type_name -> millrace.v1.TreeName
-	4,  // 24: millrace.v1.TreeRename.to:type_name -> millrace.v1.TreeName
-	51, // 25: millrace.v1.TreeSetAttr.attr:type_name -> millrace.v1.AttrChange
-	4,  // 26: millrace.v1.TreeSetAttr.at:type_name -> millrace.v1.TreeName
-	4,  // 27: millrace.v1.TreeCommit.at:type_name -> millrace.v1.TreeName
-	11, // 28: millrace.v1.TreeCommit.extents:type_name -> millrace.v1.TreeExtent
-	51, // 29: millrace.v1.TreeCommit.attr:type_name -> millrace.v1.AttrChange
-	48, // 30: millrace.v1.TreeCommit.headers:type_name -> millrace.v1.TreeCommit.HeadersEntry
-	14, // 31: millrace.v1.TreeCommit.synced:type_name -> millrace.v1.TreeSynced
-	52, // 32: millrace.v1.TreeCommit.upload:type_name -> millrace.v1.ClientUpload
-	30, // 33: millrace.v1.TreeCommit.staged:type_name -> millrace.v1.StoredObject
-	14, // 34: millrace.v1.TreeSegments.synced:type_name -> millrace.v1.TreeSynced
-	15, // 35: millrace.v1.TreeSegments.moves:type_name -> millrace.v1.TreeMove
-	13, // 36: millrace.v1.TreeSegments.secondaries:type_name -> millrace.v1.TreeSecondaries
-	49, // 37: millrace.v1.TreeSynced.lengths:type_name -> millrace.v1.TreeSynced.LengthsEntry
-	11, // 38: millrace.v1.TreeMove.to:type_name -> millrace.v1.TreeExtent
-	40, // 39: millrace.v1.TreeReplicas.verified:type_name -> millrace.v1.TreeReplica
-	40, // 40: millrace.v1.TreeReplicas.drop:type_name -> millrace.v1.TreeReplica
-	18, // 41: millrace.v1.TreeEncode.encoding:type_name -> millrace.v1.SegmentEncoding
-	23, // 42: millrace.v1.TreeLock.ranges:type_name -> millrace.v1.LockRange
-	26, // 43: millrace.v1.TreeResult.inode:type_name -> millrace.v1.TreeInode
-	23, // 44: millrace.v1.TreeResult.conflict:type_name -> millrace.v1.LockRange
-	50, // 45: millrace.v1.TreeContent.headers:type_name -> millrace.v1.TreeContent.HeadersEntry
-	53, // 46: millrace.v1.TreeContent.parts:type_name -> millrace.v1.ClientParts
-	30, // 47: millrace.v1.TreeContent.origin:type_name -> millrace.v1.StoredObject
-	29, // 48: millrace.v1.TreeVolume.rounds:type_name -> millrace.v1.TreeRounds
-	32, // 49: millrace.v1.TreeBelow.names:type_name -> millrace.v1.TreeAdopt
-	30, // 50: millrace.v1.TreeAdopt.object:type_name -> millrace.v1.StoredObject
-	51, // 51: millrace.v1.TreeAdopt.attr:type_name -> millrace.v1.AttrChange
-	35, // 52: millrace.v1.TreeKey.stored:type_name -> millrace.v1.TreeState
-	36, // 53: millrace.v1.TreeKey.pending:type_name -> millrace.v1.TreeBacklog
-	36, // 54: millrace.v1.TreeKey.next:type_name -> millrace.v1.TreeBacklog
-	34, // 55: millrace.v1.TreeKey.pinned:type_name -> millrace.v1.TreePinned
-	26, // 56: millrace.v1.TreePinned.inode:type_name -> millrace.v1.TreeInode
-	54, // 57: millrace.v1.TreePinned.xattrs:type_name -> millrace.v1.Xattr
-	35, // 58: millrace.v1.TreePinned.state:type_name -> millrace.v1.TreeState
-	36, // 59: millrace.v1.TreePinned.next:type_name -> millrace.v1.TreeBacklog
-	38, // 60: millrace.v1.TreeKeySteps.steps:type_name -> millrace.v1.TreeKeyStep
-	1,  // 61: millrace.v1.TreeKeyStep.kind:type_name -> millrace.v1.TreeKeyStep.Kind
-	35, // 62: millrace.v1.TreeKeyStep.state:type_name -> millrace.v1.TreeState
-	30, // 63: millrace.v1.TreeKeyStep.object:type_name -> millrace.v1.StoredObject
-	40, // 64: millrace.v1.TreeSegment.replicas:type_name -> millrace.v1.TreeReplica
-	18, // 65: millrace.v1.TreeSegment.encoding:type_name -> millrace.v1.SegmentEncoding
-	4,  // 66: millrace.v1.TreeSnapshot.at:type_name -> millrace.v1.TreeName
-	0,  // 67: millrace.v1.TreeSnapshot.method:type_name -> millrace.v1.SnapshotMethod
-	43, // 68: millrace.v1.TreeSnapshot.totals:type_name -> millrace.v1.SnapshotTotals
-	0,  // 69: millrace.v1.TreeSchedule.method:type_name -> millrace.v1.SnapshotMethod
-	44, // 70: millrace.v1.TreeSnapshotStep.schedule:type_name -> millrace.v1.TreeSchedule
-	42, // 71: millrace.v1.TreeSnapshotStep.submit:type_name -> millrace.v1.TreeSnapshot
-	46, // 72: millrace.v1.TreeSnapshotStep.add:type_name -> millrace.v1.TreeNodes
-	47, // 73: millrace.v1.TreeSnapshotStep.replace:type_name -> millrace.v1.TreeNode
-	43, // 74: millrace.v1.TreeSnapshotStep.publish:type_name -> millrace.v1.SnapshotTotals
-	25, // 75: millrace.v1.TreeSnapshotStep.fail:type_name -> millrace.v1.TreeResult
-	25, // 76: millrace.v1.TreeSnapshotStep.skip:type_name -> millrace.v1.TreeResult
-	47, // 77: millrace.v1.TreeNodes.nodes:type_name -> millrace.v1.TreeNode
-	26, // 78: millrace.v1.TreeNode.inode:type_name -> millrace.v1.TreeInode
-	54, // 79: millrace.v1.TreeNode.xattrs:type_name -> millrace.v1.Xattr
-	30, // 80: millrace.v1.TreeNode.origin:type_name -> millrace.v1.StoredObject
-	81, // [81:81] is the sub-list for method output_type
-	81, // [81:81] is the sub-list for method input_type
-	81, // [81:81] is the sub-list for extension type_name
-	81, // [81:81] is the sub-list for extension extendee
-	0,  // [0:81] is the sub-list for field type_name
+	4,  // 0: millrace.v1.TreeOp.stamp:type_name -> millrace.v1.Stamp
+	34, // 1: millrace.v1.TreeOp.below:type_name -> millrace.v1.TreeBelow
+	6,  // 2: millrace.v1.TreeOp.make:type_name -> millrace.v1.TreeMake
+	7,  // 3: millrace.v1.TreeOp.link:type_name -> millrace.v1.TreeLink
+	8,  // 4: millrace.v1.TreeOp.unlink:type_name -> millrace.v1.TreeUnlink
+	9,  // 5: millrace.v1.TreeOp.rename:type_name -> millrace.v1.TreeRename
+	10, // 6: millrace.v1.TreeOp.set_attr:type_name -> millrace.v1.TreeSetAttr
+	11, // 7: millrace.v1.TreeOp.commit:type_name -> millrace.v1.TreeCommit
+	44, // 8: millrace.v1.TreeOp.open_session:type_name -> millrace.v1.TreeSession
+	15, // 9: millrace.v1.TreeOp.segments:type_name -> millrace.v1.TreeSegments
+	24, // 10: millrace.v1.TreeOp.purge:type_name -> millrace.v1.TreePurge
+	19, // 11: millrace.v1.TreeOp.replicas:type_name -> millrace.v1.TreeReplicas
+	22, // 12: millrace.v1.TreeOp.backup:type_name -> millrace.v1.TreeBackup
+	23, // 13: millrace.v1.TreeOp.bury:type_name -> millrace.v1.TreeBury
+	25, // 14: millrace.v1.TreeOp.lock:type_name -> millrace.v1.TreeLock
+	27, // 15: millrace.v1.TreeOp.move_locks:type_name -> millrace.v1.TreeMoveLocks
+	40, // 16: millrace.v1.TreeOp.key_steps:type_name -> millrace.v1.TreeKeySteps
+	48, // 17: millrace.v1.TreeOp.snapshot:type_name -> millrace.v1.TreeSnapshotStep
+	20, // 18: millrace.v1.TreeOp.encode:type_name -> millrace.v1.TreeEncode
+	12, // 19: millrace.v1.TreeOp.writer_step:type_name -> millrace.v1.TreeWriterStep
+	5,  // 20: millrace.v1.TreeMake.at:type_name -> millrace.v1.TreeName
+	54, // 21: millrace.v1.TreeMake.attr:type_name -> millrace.v1.AttrChange
+	5,  // 22: millrace.v1.TreeLink.at:type_name -> millrace.v1.TreeName
+	5,  // 23: millrace.v1.TreeUnlink.at:type_name -> millrace.v1.TreeName
+	5,  // 24: millrace.v1.TreeRename.from:type_name -> millrace.v1.TreeName
+	5,  // 25: millrace.v1.TreeRename.to:type_name -> millrace.v1.TreeName
+	54, // 26: millrace.v1.TreeSetAttr.attr:type_name -> millrace.v1.AttrChange
+	5,  // 27: millrace.v1.TreeSetAttr.at:type_name -> millrace.v1.TreeName
+	5,  // 28: millrace.v1.TreeCommit.at:type_name -> millrace.v1.TreeName
+	14, // 29: millrace.v1.TreeCommit.extents:type_name -> millrace.v1.TreeExtent
+	54, // 30: millrace.v1.TreeCommit.attr:type_name -> millrace.v1.AttrChange
+	51, // 31: millrace.v1.TreeCommit.headers:type_name -> millrace.v1.TreeCommit.HeadersEntry
+	17, // 32: millrace.v1.TreeCommit.synced:type_name -> millrace.v1.TreeSynced
+	55, // 33: millrace.v1.TreeCommit.upload:type_name -> millrace.v1.ClientUpload
+	56, // 34: millrace.v1.TreeCommit.truncation:type_name -> millrace.v1.Truncation
+	33, // 35: millrace.v1.TreeCommit.staged:type_name -> millrace.v1.StoredObject
+	1,  // 36: millrace.v1.TreeWriterStep.kind:type_name -> millrace.v1.TreeWriterStep.Kind
+	29, // 37: millrace.v1.TreeKept.inode:type_name -> millrace.v1.TreeInode
+	17, // 38: millrace.v1.TreeSegments.synced:type_name -> millrace.v1.TreeSynced
+	18, // 39: millrace.v1.TreeSegments.moves:type_name -> millrace.v1.TreeMove
+	16, // 40: millrace.v1.TreeSegments.secondaries:type_name -> millrace.v1.TreeSecondaries
+	52, // 41: millrace.v1.TreeSynced.lengths:type_name -> millrace.v1.TreeSynced.LengthsEntry
+	14, // 42: millrace.v1.TreeMove.to:type_name -> millrace.v1.TreeExtent
+	43, // 43: millrace.v1.TreeReplicas.verified:type_name -> millrace.v1.TreeReplica
+	43, // 44: millrace.v1.TreeReplicas.drop:type_name -> millrace.v1.TreeReplica
+	21, // 45: millrace.v1.TreeEncode.encoding:type_name -> millrace.v1.SegmentEncoding
+	26, // 46: millrace.v1.TreeLock.ranges:type_name -> millrace.v1.LockRange
+	29, // 47: millrace.v1.TreeResult.inode:type_name -> millrace.v1.TreeInode
+	26, // 48: millrace.v1.TreeResult.conflict:type_name -> millrace.v1.LockRange
+	56, // 49: millrace.v1.TreeInode.truncations:type_name -> millrace.v1.Truncation
+	53, // 50: millrace.v1.TreeContent.headers:type_name -> millrace.v1.TreeContent.HeadersEntry
+	57, // 51: millrace.v1.TreeContent.parts:type_name -> millrace.v1.ClientParts
+	33, // 52: millrace.v1.TreeContent.origin:type_name -> millrace.v1.StoredObject
+	32, // 53: millrace.v1.TreeVolume.rounds:type_name -> millrace.v1.TreeRounds
+	35, // 54: millrace.v1.TreeBelow.names:type_name -> millrace.v1.TreeAdopt
+	33, // 55: millrace.v1.TreeAdopt.object:type_name -> millrace.v1.StoredObject
+	54, // 56: millrace.v1.TreeAdopt.attr:type_name -> millrace.v1.AttrChange
+	38, // 57: millrace.v1.TreeKey.stored:type_name -> millrace.v1.TreeState
+	39, // 58: millrace.v1.TreeKey.pending:type_name -> millrace.v1.TreeBacklog
+	39, // 59: millrace.v1.TreeKey.next:type_name -> millrace.v1.TreeBacklog
+	37, // 60: millrace.v1.TreeKey.pinned:type_name -> millrace.v1.TreePinned
+	29, // 61: millrace.v1.TreePinned.inode:type_name -> millrace.v1.TreeInode
+	58, // 62: millrace.v1.TreePinned.xattrs:type_name -> millrace.v1.Xattr
+	38, // 63: millrace.v1.TreePinned.state:type_name -> millrace.v1.TreeState
+	39, // 64: millrace.v1.TreePinned.next:type_name -> millrace.v1.TreeBacklog
+	41, // 65: millrace.v1.TreeKeySteps.steps:type_name -> millrace.v1.TreeKeyStep
+	2,  // 66: millrace.v1.TreeKeyStep.kind:type_name -> millrace.v1.TreeKeyStep.Kind
+	38, // 67: millrace.v1.TreeKeyStep.state:type_name -> millrace.v1.TreeState
+	33, // 68: millrace.v1.TreeKeyStep.object:type_name -> millrace.v1.StoredObject
+	43, // 69: millrace.v1.TreeSegment.replicas:type_name -> millrace.v1.TreeReplica
+	21, // 70: millrace.v1.TreeSegment.encoding:type_name -> millrace.v1.SegmentEncoding
+	5,  // 71: millrace.v1.TreeSnapshot.at:type_name -> millrace.v1.TreeName
+	0,  // 72: millrace.v1.TreeSnapshot.method:type_name -> millrace.v1.SnapshotMethod
+	46, // 73: millrace.v1.TreeSnapshot.totals:type_name -> millrace.v1.SnapshotTotals
+	0,  // 74: millrace.v1.TreeSchedule.method:type_name -> millrace.v1.SnapshotMethod
+	47, // 75: millrace.v1.TreeSnapshotStep.schedule:type_name -> millrace.v1.TreeSchedule
+	45, // 76: millrace.v1.TreeSnapshotStep.submit:type_name -> millrace.v1.TreeSnapshot
+	49, // 77: millrace.v1.TreeSnapshotStep.add:type_name -> millrace.v1.TreeNodes
+	50, // 78: millrace.v1.TreeSnapshotStep.replace:type_name -> millrace.v1.TreeNode
+	46, // 79: millrace.v1.TreeSnapshotStep.publish:type_name -> millrace.v1.SnapshotTotals
+	28, // 80: millrace.v1.TreeSnapshotStep.fail:type_name -> millrace.v1.TreeResult
+	28, // 81: millrace.v1.TreeSnapshotStep.skip:type_name -> millrace.v1.TreeResult
+	50, // 82: millrace.v1.TreeNodes.nodes:type_name -> millrace.v1.TreeNode
+	29, // 83: millrace.v1.TreeNode.inode:type_name -> millrace.v1.TreeInode
+	58, // 84: millrace.v1.TreeNode.xattrs:type_name -> millrace.v1.Xattr
+	33, // 85: millrace.v1.TreeNode.origin:type_name -> millrace.v1.StoredObject
+	86, // [86:86] is the sub-list for method output_type
+	86, // [86:86] is the sub-list for method input_type
+	86, // [86:86] is the sub-list for extension type_name
+	86, // [86:86] is the sub-list for extension extendee
+	0,  // [0:86] is the sub-list for field type_name
 }
 
 func init() { file_treestate_proto_init() }
@@ -5746,10 +6075,11 @@ func file_treestate_proto_init() {
 		(*TreeOp_KeySteps)(nil),
 		(*TreeOp_Snapshot)(nil),
 		(*TreeOp_Encode)(nil),
+		(*TreeOp_WriterStep)(nil),
 	}
 	file_treestate_proto_msgTypes[2].OneofWrappers = []any{}
 	file_treestate_proto_msgTypes[8].OneofWrappers = []any{}
-	file_treestate_proto_msgTypes[43].OneofWrappers = []any{
+	file_treestate_proto_msgTypes[45].OneofWrappers = []any{
 		(*TreeSnapshotStep_Submit)(nil),
 		(*TreeSnapshotStep_Begin)(nil),
 		(*TreeSnapshotStep_Seen)(nil),
@@ -5768,8 +6098,8 @@ func file_treestate_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_treestate_proto_rawDesc), len(file_treestate_proto_rawDesc)),
-			NumEnums:      2,
-			NumMessages:   49,
+			NumEnums:      3,
+			NumMessages:   51,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -19,7 +19,8 @@ import (
 )
 
 // RecoveryFile is what was written with WriteOptions.Recover and could not be stored. A worker
-// keeps it for a day.
+// keeps it for a day. Without a Worker, it is a version of a native or write-back file whose rewrite
+// through a mount has ended without a close.
 type RecoveryFile struct {
 	ID     string    `json:"id"`
 	Path   string    `json:"path"`   // that it was meant for
@@ -52,7 +53,9 @@ func (c *Client) RecoveryFiles(ctx context.Context) ([]RecoveryFile, error) {
 			return nil
 		})
 	}
+	kept, err := c.trees.keptFiles(within)
 	_ = g.Wait() // none fails
+	found, failures = append(found, kept), append(failures, err)
 	all := append([]RecoveryFile{}, slices.Concat(found...)...)
 	slices.SortFunc(all, func(a, b RecoveryFile) int { return cmp.Or(a.Since.Compare(b.Since), cmp.Compare(a.ID, b.ID)) })
 	return all, errors.Join(failures...)
@@ -93,6 +96,9 @@ func (c *Client) aboutRecovery(f *RecoveryFile, op api.DraftOp) (*draft, *api.Dr
 // is set. force also repeats what may have been stored before. After an error the file is
 // still kept, unless it was larger than the drafts and the server has dropped its upload.
 func (c *Client) StoreRecoveryFile(ctx context.Context, f *RecoveryFile, force bool) error {
+	if id := f.keptID(); id != 0 {
+		return errs.WrapOnce(c.trees.storeKept(ctx, id, force), "store", f.Path)
+	}
 	d, r := c.aboutRecovery(f, api.DraftOp_DRAFT_OP_COMMIT)
 	r.Commit = &api.DraftCommit{Strict: !force}
 	_, err := d.ask(ctx, r, nil)
@@ -102,6 +108,9 @@ func (c *Client) StoreRecoveryFile(ctx context.Context, f *RecoveryFile, force b
 
 // DiscardRecoveryFile removes a file that RecoveryFiles has returned.
 func (c *Client) DiscardRecoveryFile(ctx context.Context, f *RecoveryFile) error {
+	if id := f.keptID(); id != 0 {
+		return c.trees.discardKept(ctx, id)
+	}
 	d, r := c.aboutRecovery(f, api.DraftOp_DRAFT_OP_DISCARD)
 	_, err := d.ask(ctx, r, nil)
 	return errs.Wrap(err, "discard what was written to", f.Path)
@@ -109,6 +118,9 @@ func (c *Client) DiscardRecoveryFile(ctx context.Context, f *RecoveryFile) error
 
 // CopyRecoveryFile writes the bytes of a file that RecoveryFiles has returned to w.
 func (c *Client) CopyRecoveryFile(ctx context.Context, w io.Writer, f *RecoveryFile) error {
+	if id := f.keptID(); id != 0 {
+		return errs.WrapOnce(c.trees.copyKept(ctx, w, id), "read", f.Path)
+	}
 	d, r := c.aboutRecovery(f, api.DraftOp_DRAFT_OP_READ)
 	for ; r.GetOffset() < f.Size; r.Offset += r.GetLength() {
 		r.Length = min(f.Size-r.GetOffset(), blockio.MaxWriteData)

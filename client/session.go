@@ -31,7 +31,7 @@ func newTrees(c *Client) *Trees {
 		reply, err := api.NewSessionServiceClient(cc).Acquire(ctx, &api.AcquireRequest{Name: []byte(c.cfg.Name)})
 		return reply.GetSession(), err
 	}
-	return &Trees{c: c, session: session.NewKeeper(call, acquire), open: &openInodes{counts: make(map[uint64]int)}}
+	return &Trees{c: c, session: session.NewKeeper(call, acquire), rewriters: &rewriters{}, open: &openInodes{counts: make(map[uint64]int)}}
 }
 
 // hold counts a File that is opened, or with -1 closed.
@@ -77,6 +77,7 @@ func (t *Trees) run(ctx context.Context) {
 func (t *Trees) renew(ctx context.Context) error {
 	return t.session.Renew(ctx, func(ctx context.Context, cc *grpc.ClientConn, id uint64) (bool, error) {
 		reply, err := api.NewSessionServiceClient(cc).Renew(ctx, &api.RenewRequest{Session: id, Open: t.open.list()})
+		t.answerAwaited(reply.GetAwaited())
 		return reply.GetExpired(), err
 	})
 }

@@ -1,7 +1,6 @@
 package client
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"time"
@@ -31,10 +30,11 @@ func (e *Entry) Inode() *Inode {
 // last File of it was closed. Entries of files have tickets, except in a DirPage. It is safe for
 // concurrent use.
 type Trees struct {
-	c       *Client
-	session *session.Keeper
-	open    *openInodes
-	fence   uint64
+	c         *Client
+	session   *session.Keeper
+	open      *openInodes
+	rewriters *rewriters
+	fence     uint64
 }
 
 // Fenced returns a view of t whose changes fail once a session has ended, and with it the locks that
@@ -284,40 +284,4 @@ func (t *Trees) SetAttrAt(ctx context.Context, at Name, ifVersion string, c Attr
 func (t *Trees) Closed(ctx context.Context, mount, inode uint64) error {
 	_, err := t.change(ctx, &api.TreeOp{Volume: mount, Change: &api.TreeOp_SetAttr{SetAttr: &api.TreeSetAttr{Inode: inode, Closed: true}}})
 	return err
-}
-
-// OpenWriter opens the file of an entry for writing, with its bytes. Whatever its name is by then,
-// a commit merges the changes into its newest version, and appends go to its end; after a
-// truncation to nothing they replace it. The caller keeps a File of the inode open meanwhile. ctx
-// is as in Client.OpenWriter.
-func (t *Trees) OpenWriter(ctx context.Context, e *Entry) (*Writer, error) {
-	w := &Writer{c: t.c, user: userOf(ctx), path: e.Path, mount: e.MountID, inode: e.Inode().Number, baseLength: e.Size, depends: true}
-	w.size.Store(e.Size)
-	w.entry.Store(e)
-	return w.begin(ctx)
-}
-
-// CheckWriterLimit returns the error that OpenWriter would have now because too many files are open.
-func (t *Trees) CheckWriterLimit(ctx context.Context) error {
-	if user := userOf(ctx); !t.c.writers.slots.Available(user) {
-		return t.c.writers.tooMany(user)
-	}
-	return nil
-}
-
-// ResetWriter has a writer of OpenWriter go on from another version of its file, and discards what it has
-// not committed. Unlike a new writer, it cannot be refused.
-func (*Trees) ResetWriter(w *Writer, e *Entry) error {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	if err := cmp.Or(w.err, w.await()); err != nil {
-		return w.end(err)
-	}
-	if d := w.draft.Load(); d != nil {
-		d.discard(w.life)
-	}
-	w.path, w.fence = e.Path, 0
-	w.outgrown.Store(false)
-	w.rebase(e)
-	return nil
 }

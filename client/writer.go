@@ -52,7 +52,11 @@ type Writer struct {
 	appended   bool       // by Append, since the last commit
 	edited     bool       // in a way that binds those to their offsets
 	nameless   bool
-	unasked    bool       // the commit that is under way is one of Save
+	how        CommitOptions // of the commit that is under way
+	rewrite    rewrite
+	sequel     bool       // as in TreeCommit
+	synced     int64      // the size at the last commit that a program has asked for
+	refused    bool       // a commit of the draft has found no space
 	fence      uint64     // of the next commit
 	number     uint64     // of the last change that was sent
 	jumps      int        // to other offsets, since the last commit
@@ -118,12 +122,21 @@ func (w *Writer) writeAt(p []byte, off int64) (int, error) {
 	if err := cmp.Or(w.err, w.checkBounds(off, len(p))); err != nil {
 		return 0, err
 	}
+	if w.isStuck() {
+		if err := w.await(); err != nil {
+			return 0, w.fail(err)
+		}
+	}
 	if k := w.filling; k == nil || off < k.off || off > k.end() {
 		w.jumps++
 	}
+	w.sequel = w.Size() == 0 || w.sequel && off >= w.synced
 	for rest := p; len(rest) > 0; {
 		if err := w.prepareChunk(off, len(rest)); err != nil {
-			return 0, w.end(err)
+			if err = w.fail(err); w.err != nil {
+				return 0, err
+			}
+			return len(p) - len(rest), err
 		}
 		k, at := w.filling, int(off-w.filling.off)
 		n := copy(k.data[at:cap(k.data)], rest)
@@ -131,8 +144,8 @@ func (w *Writer) writeAt(p []byte, off int64) (int, error) {
 		rest, off = rest[n:], off+int64(n)
 		w.resize(max(w.Size(), off))
 	}
-	if w.inode != 0 && !w.provisional && w.jumps >= maxJumps {
-		return len(p), w.save()
+	if w.isOfMount() && w.jumps >= maxJumps {
+		return len(p), w.commitAs(CommitOptions{Unasked: true, Unclosed: true})
 	}
 	return len(p), nil
 }
@@ -192,10 +205,17 @@ func (w *Writer) send() error {
 	if err := w.await(); err != nil || w.filling == nil {
 		return err
 	}
+	w.sent, w.filling = w.filling, nil
+	w.transmit()
+	return nil
+}
+
+// transmit starts the request for w.sent.
+func (w *Writer) transmit() {
 	w.number++
 	d, r := w.request(api.DraftOp_DRAFT_OP_WRITE)
-	k, sent := w.filling, make(chan error, 1)
-	r.Offset, w.filling, w.sent, w.sending = k.off, nil, k, sent
+	k, sent := w.sent, make(chan error, 1)
+	r.Offset, w.sending = k.off, sent
 	go func() { // await waits for it
 		_, err := d.ask(w.life, r, k.data)
 		if err == nil {
@@ -203,15 +223,29 @@ func (w *Writer) send() error {
 		}
 		sent <- err
 	}()
-	return nil
 }
 
+// await returns when the worker has the chunk that was sent last. One that had found no space is sent again.
 func (w *Writer) await() error {
+	if w.isStuck() {
+		w.transmit()
+	}
+	return w.receive()
+}
+
+// isStuck reports whether a chunk has found no space, and waits for another attempt.
+func (w *Writer) isStuck() bool { return w.sent != nil && w.sending == nil }
+
+// receive waits for the request that is under way, if any.
+func (w *Writer) receive() error {
 	sent := w.sending
 	if w.sending = nil; sent == nil {
 		return nil
 	}
 	if err := <-sent; err != nil {
+		if w.outlasts(err) {
+			w.number--
+		}
 		return err
 	}
 	w.sent = nil
@@ -220,10 +254,11 @@ func (w *Writer) await() error {
 
 // flush returns when the worker has all that was written.
 func (w *Writer) flush() error {
-	if err := cmp.Or(w.send(), w.await()); err != nil {
-		return w.end(err)
+	err := w.send()
+	if err == nil {
+		err = w.receive()
 	}
-	return nil
+	return w.fail(err)
 }
 
 // ReadAt reads the file as it is now, with all that was written.
@@ -252,8 +287,8 @@ func (w *Writer) read(off, n int64) ([]byte, error) {
 	if k := w.filling; k != nil && off >= k.off && off+n <= k.end() {
 		return k.data[off-k.off:][:n], nil
 	}
-	if err := w.flush(); err != nil {
-		return nil, err
+	if !w.isStuck() && w.flush() != nil && w.err != nil {
+		return nil, w.err
 	}
 	d, r := w.request(api.DraftOp_DRAFT_OP_READ)
 	r.Offset, r.Length = off, n
@@ -263,8 +298,15 @@ func (w *Writer) read(off, n int64) ([]byte, error) {
 		return nil, errs.E(errs.Stale, "read", w.path, errors.New("the file was removed"))
 	case err == nil && got != n:
 		return nil, errs.E(errs.Corrupt, "read", w.path, fmt.Errorf("%d bytes came, %d were asked for", got, n))
+	case err != nil:
+		return nil, errs.Wrap(err, "read", w.path)
 	}
-	return reply.GetData(), errs.Wrap(err, "read", w.path)
+	for _, k := range []*chunk{w.sent, w.filling} { // which have found no space
+		if k != nil && k.off < off+n && k.end() > off {
+			copy(reply.GetData()[max(k.off-off, 0):], k.data[max(off-k.off, 0):])
+		}
+	}
+	return reply.GetData(), nil
 }
 
 // Truncate sets the file's size.
@@ -274,21 +316,43 @@ func (w *Writer) Truncate(size int64) error {
 	if err := cmp.Or(w.err, w.checkBounds(size, 0)); err != nil {
 		return err
 	}
-	if size == 0 { // nothing of the old bytes is left, so the last close wins
-		w.depends = false
+	if size == 0 { // nothing of the old bytes is left, so the last close wins, unless the leader orders that
+		w.depends, w.synced = w.rewrite.pending != nil, 0
 		w.dropChunk()
 	}
 	if size == w.Size() {
 		return nil
 	}
-	w.edited = true
-	if size == 0 && w.number == 0 {
+	w.edited, w.sequel = true, w.Size() == 0 || w.sequel && size >= w.synced
+	if size == 0 && w.number == 0 && w.sent == nil {
 		w.baseLength = 0
-	} else if err := w.changeNow(api.DraftOp_DRAFT_OP_TRUNCATE, size, nil); err != nil {
-		return w.end(err)
+	} else if err := w.cutAt(size); err != nil {
+		return w.fail(err)
 	}
 	w.resize(size)
 	return nil
+}
+
+// cutAt has the worker truncate the draft. It takes that ahead of the chunks which have found no space.
+func (w *Writer) cutAt(size int64) error {
+	if !w.isStuck() && w.flush() != nil && w.err != nil {
+		return w.err
+	}
+	if err := w.change(api.DraftOp_DRAFT_OP_TRUNCATE, size, nil); err != nil {
+		return err
+	}
+	w.sent, w.filling = w.cutChunk(w.sent, size), w.cutChunk(w.filling, size)
+	return nil
+}
+
+// cutChunk returns what a chunk has before an offset. Both may be nil.
+func (w *Writer) cutChunk(k *chunk, off int64) *chunk {
+	if k == nil || k.off >= off {
+		w.release(k)
+		return nil
+	}
+	k.data = k.data[:min(k.end(), off)-k.off]
+	return k
 }
 
 // changeNow returns when the worker has a change and all before it. spare is the bytes of
@@ -297,6 +361,10 @@ func (w *Writer) changeNow(op api.DraftOp, off int64, spare []byte) error {
 	if err := w.flush(); err != nil {
 		return err
 	}
+	return w.change(op, off, spare)
+}
+
+func (w *Writer) change(op api.DraftOp, off int64, spare []byte) error {
 	d, r := w.request(op)
 	r.Number, r.Offset, r.Spare = w.number+1, off, spare != nil
 	_, err := d.ask(w.life, r, spare)

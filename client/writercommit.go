@@ -39,12 +39,12 @@ func (w *Writer) Sync() error {
 func (w *Writer) Save() error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return w.save()
+	return w.commitAs(CommitOptions{Unasked: true})
 }
 
-func (w *Writer) save() error {
-	w.unasked = true
-	defer func() { w.unasked = false }()
+func (w *Writer) commitAs(o CommitOptions) error {
+	w.how = o
+	defer func() { w.how = CommitOptions{} }()
 	return w.commit(nil)
 }
 
@@ -90,26 +90,39 @@ func (w *Writer) close(pieces []int64) error {
 }
 
 func (w *Writer) commit(pieces []int64) error {
-	fence, blank := w.fence, pieces == nil && w.isBlank()
-	if w.fence = 0; w.err != nil || !w.changed || w.nameless {
+	blank := pieces == nil && w.isBlank()
+	if w.err != nil || !w.changed || w.nameless {
+		w.fence = 0
 		return w.err
 	}
-	last, err := w.lastBytes(pieces == nil)
+	last, err := w.lastBytes(pieces == nil && !w.refused)
 	if err == nil {
 		err = cmp.Or(w.settle(), w.checkNotSuperseded())
 	}
 	if err != nil {
-		return w.end(err)
+		return w.fail(err)
 	}
 	d, r := w.request(api.DraftOp_DRAFT_OP_COMMIT)
-	r.Offset, r.Commit = last.off, &api.DraftCommit{Strict: w.depends, Attr: wire.FromChange(w.attr), Pieces: pieces, Fence: fence}
+	r.Offset, r.Commit = last.off, &api.DraftCommit{
+		Strict: w.depends, Attr: wire.FromChange(w.attr), Pieces: pieces, Fence: w.fence, Upload: w.o.S3Upload.message(),
+		Subscriber: w.c.invalidations.subscriber, Retain: w.isOfMount(), Sequel: w.sequel, Truncation: w.rewrite.pending,
+		Open: w.how.Unasked, Unclosed: w.how.Unclosed, Aside: w.how.Aside,
+	}
 	if w.o.Exclusive || w.o.IfVersion != "" {
 		r.Tag, r.Commit.Strict, r.Commit.Exclusive = []byte(w.wantedTag()), true, w.provisional
 	}
-	r.Commit.Subscriber, r.Commit.Open, r.Commit.Upload = w.c.invalidations.subscriber, w.unasked, w.o.S3Upload.message()
 	asked := time.Now()
 	reply, err := d.ask(w.life, r, last.data)
+	if reply.GetRetained() {
+		w.number, w.refused, d.commitSent = w.number+1, true, false
+		return w.fail(err)
+	}
 	w.c.entries.invalidate(w.path)
+	return w.committed(reply, err, asked, blank)
+}
+
+// committed goes on from the answer to a commit.
+func (w *Writer) committed(reply *api.DraftReply, err error, asked time.Time, blank bool) error {
 	var e *Entry
 	if err = w.outcome(reply, err); err == nil {
 		e, err = entryOf(reply.GetEntry(), 0, asked)
@@ -121,6 +134,10 @@ func (w *Writer) commit(pieces []int64) error {
 	if err != nil {
 		return w.end(err)
 	}
+	if w.fence = 0; !w.how.Unasked {
+		w.synced = e.Size
+	}
+	w.rewriteCommitted()
 	w.rebase(e)
 	return nil
 }
@@ -159,7 +176,7 @@ func (w *Writer) rebase(e *Entry) {
 	w.setEntry(e)
 	w.o.Exclusive, w.o.IfVersion, w.treeTag, w.attr = false, "", "", AttrChange{}
 	w.number, w.baseLength, w.depends, w.changed = 0, e.Size, true, false
-	w.appended, w.edited, w.jumps = false, false, 0
+	w.appended, w.edited, w.refused, w.jumps = false, false, false, 0
 	w.size.Store(e.Size) // an append may have gone behind those of others
 }
 

@@ -87,7 +87,7 @@ func (d *draft) ask(ctx context.Context, r *api.DraftRequest, data []byte) (*api
 		case err == nil && reply.GetPending():
 			until = time.Now().Add(timeout)
 		case err == nil && len(reply.GetFailure()) > 0:
-			return nil, errs.E(errs.Kind(min(reply.GetKind(), math.MaxUint16)), "", "", errors.New(string(reply.GetFailure())))
+			return reply, errs.E(errs.Kind(min(reply.GetKind(), math.MaxUint16)), "", "", errors.New(string(reply.GetFailure())))
 		case err == nil, !route.Retryable(err):
 			return reply, err
 		case !backoff.Wait(ctx, nil):

@@ -3,6 +3,7 @@ package client
 import (
 	"cmp"
 	"context"
+	"errors"
 	"io/fs"
 	"time"
 
@@ -35,6 +36,22 @@ func (w *Writer) Fail(why error) {
 	_ = w.end(why) // it is for later calls
 }
 
+// isOfMount reports whether the writer is one of Trees.OpenWriter.
+func (w *Writer) isOfMount() bool { return w.inode != 0 && !w.provisional }
+
+// outlasts reports whether the writer can go on after an error.
+func (w *Writer) outlasts(err error) bool {
+	return w.isOfMount() && !w.Outgrown() && errors.Is(err, errs.NoSpace)
+}
+
+// fail returns the error of a call, which may be nil, and ends the writer unless it outlasts that.
+func (w *Writer) fail(err error) error {
+	if err == nil || w.outlasts(err) {
+		return errs.WrapOnce(err, "write", w.path)
+	}
+	return w.end(err)
+}
+
 // end gives back all that the writer has, and returns what its calls say from now on.
 func (w *Writer) end(why error) error {
 	if w.err != nil {
@@ -43,7 +60,7 @@ func (w *Writer) end(why error) error {
 	w.err = errs.WrapOnce(why, "write", w.path)
 	w.unwatch()
 	w.cancel()
-	_ = w.await() // the first error counts
+	_ = w.receive() // the first error counts
 	if w.o.Recover && !w.nameless && !w.aborted.Load() {
 		w.salvage(w.life)
 	} else if d := w.draft.Load(); d != nil {
@@ -55,6 +72,7 @@ func (w *Writer) end(why error) error {
 	w.sent = nil
 	w.unreserve()
 	w.removeProvisional(w.life)
+	w.abandonRewrite(w.life)
 	w.setEntry(w.Entry()) // which is held no longer
 	w.c.writers.leave(w)
 	return w.err

@@ -147,6 +147,8 @@ func (c *change) applyToVolume() error {
 		return c.answer(c.rename(op.GetRename()))
 	case op.GetSetAttr() != nil:
 		return c.answer(c.setAttr(op.GetSetAttr()))
+	case op.GetWriterStep() != nil:
+		return c.answer(c.stepWriter(op.GetWriterStep()))
 	case op.GetSnapshot() != nil:
 		return c.stepSnapshot(op.GetSnapshot())
 	case op.GetKeySteps() != nil:

@@ -31,10 +31,17 @@ func (c *change) commit(op *api.TreeCommit) (Inode, error) {
 		return n, errs.Errorf(errs.Stale, "somebody else has changed the file: its version is %q, not %q", found, op.GetBaseTag())
 	case n.GetProvisional() && !replacesAll(op):
 		return n, errProvisional
+	case op.GetAside():
+		return n, c.putAside(n, op)
+	}
+	if err := c.orderTruncations(n, op); err != nil {
+		return n, err
+	}
+	switch {
 	case c.isOrphanedAppend(n, op):
 		n.Size, n.Bytes, n.Since, op.Cut = 0, 0, c.nextNumber(), new(int64(0))
 		c.saveDropped(n)
-	case c.isReleased(n) && !replacesAll(op):
+	case c.isReleased(n) && !replacesAll(op), op.GetKeepOld() && c.isInObjectAlone(n):
 		return n, c.askForCopyUp(n)
 	case n.GetDropped():
 		c.saveDropped(n)
@@ -60,6 +67,14 @@ func (c *change) commitTo(n Inode, op *api.TreeCommit) error {
 	}
 	c.pinAll(n)
 	c.endProvisional(n)
+	if op.GetKeepOld() {
+		c.keepOld(n, op.GetTruncation())
+	}
+	if op.GetTruncation() != nil {
+		c.endTruncations(n)
+	}
+	n.Edited = n.GetSize() > 0 && !replacesAll(op) && (n.GetEdited() || !op.GetSequel() || n.Tag() != string(op.GetBaseTag()))
+	n.Unclosed = op.GetUnclosed() && !n.GetEdited()
 	if err := c.write(n, op); err != nil {
 		return err
 	}
@@ -111,7 +126,7 @@ func (c *change) fileToCommit(op *api.TreeCommit) (n Inode, found string, err er
 func (c *change) write(n Inode, op *api.TreeCommit) error {
 	var shift int64
 	if op.AppendFrom != nil {
-		shift = n.GetSize() - op.GetAppendFrom()
+		shift = min(n.GetSize(), *cmp.Or(op.Cut, &n.Size)) - op.GetAppendFrom()
 	}
 	size := op.GetSize() + shift
 	if min(op.GetCut(), op.GetSize(), op.GetAppendFrom()) < 0 || max(op.GetSize(), size) > block.MaxWritten {

@@ -22,6 +22,12 @@ func (t *Tx) contentOf(n Inode) *api.TreeContent {
 
 func (t *Tx) isReleased(n Inode) bool { return n.GetContent() != 0 && t.contentOf(n).GetReleased() }
 
+// isInObjectAlone reports whether the next upload of a file takes its present bytes away.
+func (t *Tx) isInObjectAlone(n Inode) bool {
+	k, released := t.ObjectOf(n.GetContent())
+	return released && k != nil
+}
+
 // ObjectOf returns the key whose recorded version has the bytes of a content; nil if none has. A
 // content that is released and has no such key is lost.
 func (t *Tx) ObjectOf(id uint64) (_ *Key, released bool) {

@@ -24,6 +24,9 @@ func (t *Tx) Removals(from uint64) iter.Seq2[uint64, uint64] {
 	}
 }
 
+// Needs reports whether a removed inode or content has to stay, although nobody has it open.
+func (t *Tx) Needs(id uint64) bool { return t.Pins(id) || t.hasLonger(key(keptIndex, id)) }
+
 // HasOldRequests reports whether a purge would forget idempotency keys.
 func (t *Tx) HasOldRequests(nowNs int64) bool { return len(t.oldRequests(nowNs, 1)) > 0 }
 
@@ -44,10 +47,12 @@ func (c *change) purge(op *api.TreePurge) {
 		c.delete(key(requests) + rest)
 	}
 	c.release(op.GetBackupsBeforeNs())
+	c.dropKept(op.GetKept())
+	c.ageKept()
 	budget, last := purgeBudget, c.LastPurgeable()
 	for _, removal := range op.GetRemovals() {
 		id := number(c.get(key(removals, removal)))
-		if removal > last || c.Pins(id) {
+		if removal > last || c.Needs(id) {
 			continue
 		}
 		if n, _ := c.Inode(id); n.GetLinks() > 0 { // a commit has brought it back; see saveDropped
@@ -65,6 +70,7 @@ func (c *change) purge(op *api.TreePurge) {
 }
 
 func (t *Tx) freeInode(n Inode) {
+	t.endTruncations(n)
 	if n.GetXattrBytes() > 0 {
 		for _, name := range t.rests(key(xattrs, n.ID), unlimited) {
 			t.delete(key(xattrs, n.ID) + name)

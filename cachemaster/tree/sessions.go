@@ -30,9 +30,10 @@ func (c *change) openSession(s *api.TreeSession) error {
 	return nil
 }
 
-// endSession seals the segments of a session, frees its locks, and forgets it.
+// endSession seals the segments of a session, ends its locks and pending truncations, and forgets it.
 func (t *Tx) endSession(id uint64) {
 	t.dropLocksOf(id)
+	t.lapseTruncationsOf(id)
 	for _, rest := range t.rests(key(holds, id), unlimited) {
 		t.seal(id, number(rest))
 	}

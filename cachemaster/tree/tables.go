@@ -36,6 +36,9 @@ const (
 	requests    = 'q'
 	removals    = 't'
 	provisional = 'u'
+	truncations = 'n'
+	kept        = 'y'
+	keptIndex   = 'z'
 
 	// Of write-back.
 	keys        = 'K'

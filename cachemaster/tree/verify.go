@@ -345,6 +345,8 @@ func (v *verifier) leftovers() {
 		{links, "inode %d counts no further names, and has some", func(id uint64) bool { n := v.peek(id); return !n.IsDir() && n.GetLinks() > 1 }},
 		{xattrs, "inode %d counts no extended attributes, and has some", func(id uint64) bool { return v.peek(id).GetXattrBytes() > 0 }},
 		{bySegment, "segment %d is missing, and has an index", func(id uint64) bool { return v.Segment(id) != nil }},
+		{truncations, "session %d has ended, and has pending truncations", func(id uint64) bool { return v.Tx().Session(id) != nil }},
+		{keptIndex, "content %d is kept for recovery, and is missing", func(id uint64) bool { return v.Tx().get(key(contents, id)) != nil }},
 		{locks, "session %d has ended, and has locks", func(id uint64) bool { return v.Tx().Session(id) != nil }},
 	} {
 		for id := range v.owners(table.letter) {

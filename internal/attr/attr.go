@@ -89,6 +89,12 @@ type Inode struct {
 
 	// It has ever had an exclusive lock of flock(2), and of fcntl(2).
 	Flocked, RangeLocked bool
+	// Edited says that it was changed after it had been written once, and was not emptied since.
+	Edited bool
+	// Unclosed says that it is not edited, and that the mount which writes it still has it open.
+	Unclosed bool
+	// Truncation is the ID of the last O_TRUNC that has not taken effect yet; 0 if there is none.
+	Truncation uint64
 
 	// Unset is 0 outside of write-back.
 	Unset Unset

@@ -83,6 +83,8 @@ const (
 	Provisional = "provisional-files"
 	// UploadETags has native files keep the ETag and the parts of their uploads by S3 clients.
 	UploadETags = "upload-etags"
+	// Truncations has trees order an O_TRUNC when it is called, and keep the versions that logs displace.
+	Truncations = "pending-truncations"
 )
 
 // Feature is something that all members of some kinds must know before it is
@@ -134,6 +136,7 @@ func All() []Feature {
 		{Name: ACLs, Does: "keeps POSIX ACLs on native and write-back paths", Workers: true},
 		{Name: Provisional, Does: "shows new WebHDFS files before they are closed", Workers: true},
 		{Name: UploadETags, Does: "keeps the ETags and parts of S3 uploads to native paths"},
+		{Name: Truncations, Does: "orders O_TRUNC between mounts", Workers: true},
 	}
 }
 

@@ -157,6 +157,8 @@ func treePolicies() map[string]policy {
 		api.TreeService_ReadDir_FullMethodName:     anyone,
 		api.TreeService_InodeXattrs_FullMethodName: anyone,
 		api.TreeService_Space_FullMethodName:       anyone,
+		api.TreeService_ListKept_FullMethodName:    anyone,
+		api.TreeService_DiscardKept_FullMethodName: {audited: true},
 		api.TreeService_Change_FullMethodName:      {audited: true},
 
 		api.LockService_SetLock_FullMethodName:   {needs: usesTrees},

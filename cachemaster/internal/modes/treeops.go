@@ -45,6 +45,8 @@ func (c *Checker) TreeOp(ctx context.Context, m fsm.Mount, op *api.TreeOp) (err 
 	case *api.TreeOp_Commit:
 		commit := change.Commit
 		commit.Attr, err = onWire(c.commit(o.place(ctx, commit.GetInode(), commit.GetAt()), wire.ToChange(commit.GetAttr())))
+	case *api.TreeOp_WriterStep:
+		_, err = c.commit(o.place(ctx, change.WriterStep.GetInode(), nil), attr.Change{})
 	case *api.TreeOp_Snapshot:
 		if job := change.Snapshot.GetSubmit(); job != nil {
 			err = c.make(o.place(ctx, 0, job.GetAt()))

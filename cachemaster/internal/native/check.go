@@ -38,6 +38,8 @@ func (c *check) authorize(op *api.TreeOp) error {
 		c.verb, err = "set_attr", c.name(op.GetSetAttr().GetAt())
 	case op.GetSetAttr() != nil:
 		c.verb, err = "set_attr", c.inode(op.GetSetAttr().GetInode())
+	case op.GetWriterStep() != nil:
+		c.verb, err = "write", c.inode(op.GetWriterStep().GetInode())
 	case op.GetLink() != nil:
 		c.verb, err = "link", cmp.Or(c.inode(op.GetLink().GetInode()), c.name(op.GetLink().GetAt()))
 	case rename != nil:

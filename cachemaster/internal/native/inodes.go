@@ -167,7 +167,9 @@ func (s *Server) Change(ctx context.Context, asked *api.TreeOp) (*api.TreeChange
 		return nil, err
 	}
 	var result *api.TreeResult
-	if c.mount.Back != nil {
+	if op.GetWriterStep() != nil { // it changes nothing that is cached or uploaded
+		result, err = s.apply(ctx, c.mount, op)
+	} else if c.mount.Back != nil {
 		result, err = s.changeOver(ctx, over{mount: c.mount, op: op, subscriber: asked.GetSubscriber(), paths: c.paths})
 	} else if result, err = s.apply(ctx, c.mount, op); err == nil {
 		s.announce(c.mount, inodeOf(result), c.paths...)

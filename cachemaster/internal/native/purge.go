@@ -123,11 +123,12 @@ func (s *Service) purge(ctx context.Context, c census) error {
 				if removal > last || len(op.GetRemovals()) == maxPurged {
 					break
 				}
-				if !c.open[id] && !t.Pins(id) {
+				if !c.open[id] && !t.Needs(id) {
 					op.Removals = append(op.Removals, removal)
 				}
 			}
-			due = len(op.GetRemovals()) > 0 || t.HasOldRequests(s.Clock.Now().UnixNano()) || t.RetainsFor(op.GetBackupsBeforeNs())
+			now := s.Clock.Now().UnixNano()
+			due = len(op.GetRemovals()) > 0 || t.HasOldRequests(now) || len(t.DueKept(now)) > 0 || t.RetainsFor(op.GetBackupsBeforeNs())
 			return nil
 		})
 		if err != nil || !due {

@@ -29,15 +29,26 @@ var errAlwaysUploaded error = errs.Errorf(errs.Busy, "the file was replaced %d t
 const (
 	// maxCopyUps bounds those of one commit.
 	maxCopyUps = 3
+	// keepTimeout bounds the copy-up of a version that is only to be kept for recovery.
+	keepTimeout = 10 * time.Second
 	// fullPause adds to the leader's own wait at pending_limit.
 	fullPause = 50 * time.Millisecond
 )
 
 // outcome is how a draft has ended.
 type outcome struct {
-	entry  *api.Entry
-	err    error
-	staged bool
+	entry    *api.Entry
+	err      error
+	staged   bool
+	retained bool // it has not: the commit found no space, and may be tried again
+}
+
+// attempt is one commit of a draft.
+type attempt struct {
+	number uint64      // of the last change before it
+	wanted *time.Timer // gives it up
+	done   chan struct{}
+	outcome
 }
 
 // commit begins the commit of a draft, unless it has begun, and waits a moment for its end.
@@ -55,14 +66,15 @@ func (s *Service) commit(ctx context.Context, r Request, data []byte) outcome {
 		}
 		return outcome{err: err}
 	}
-	if err := d.beginCommit(ctx, r, data, wanted); err != nil {
+	a, err := d.beginCommit(ctx, r, data, wanted)
+	if err != nil {
 		return outcome{err: err}
 	}
 	moment := time.NewTimer(min(answerWithin, wanted/4))
 	defer moment.Stop()
 	select {
-	case <-d.done:
-		return d.outcome
+	case <-a.done:
+		return a.outcome
 	case <-moment.C:
 	case <-ctx.Done():
 	}
@@ -72,33 +84,54 @@ func (s *Service) commit(ctx context.Context, r Request, data []byte) outcome {
 // beginCommit has the commit go on for as long as its writer wants it. data is its last write.
 //
 //nolint:contextcheck // the commit outlasts the request
-func (d *draft) beginCommit(ctx context.Context, r Request, data []byte, wanted time.Duration) error {
+func (d *draft) beginCommit(ctx context.Context, r Request, data []byte, wanted time.Duration) (*attempt, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	switch {
-	case d.wanted != nil:
-		d.wanted.Reset(wanted)
-		return nil
+	switch a := d.attempt; {
+	case a != nil && a.number == r.GetNumber():
+		a.wanted.Reset(wanted)
+		return a, nil
 	case d.ending || r.GetNumber() != d.number:
-		return errLost
+		return nil, errLost
 	}
-	if err := d.write(ctx, r, data); err != nil {
-		return err
+	err := d.write(ctx, r, data)
+	if err != nil && !d.outlasts(r, err) {
+		return nil, err
 	}
 	life, cancel := context.WithCancel(d.s.commits.Life)
-	timer := time.AfterFunc(wanted, cancel)
+	a := &attempt{number: d.number, wanted: time.AfterFunc(wanted, cancel), done: make(chan struct{}), outcome: outcome{err: err}}
 	d.ending = d.s.commits.Start(func() {
+		defer close(a.done)
 		defer cancel()
-		defer timer.Stop()
-		entry, err := d.store(life, r)
-		d.end(outcome{entry, err, d.staging != nil})
+		defer a.wanted.Stop()
+		if a.err == nil {
+			a.entry, a.err = d.store(life, r)
+		}
+		if a.staged, a.retained = d.staging != nil, d.outlasts(r, a.err); a.retained {
+			d.reopen()
+		} else {
+			d.end(&a.outcome)
+		}
 	})
 	if !d.ending {
-		timer.Stop()
-		return replica.ErrStopping
+		a.wanted.Stop()
+		return nil, replica.ErrStopping
 	}
-	d.wanted = timer
-	return nil
+	d.attempt = a
+	return a, nil
+}
+
+// outlasts reports whether the draft stays after an error of its commit.
+func (d *draft) outlasts(r Request, err error) bool {
+	return r.GetCommit().GetRetain() && d.staging == nil && errors.Is(err, errs.NoSpace)
+}
+
+// reopen takes changes again. The failed commit counts as one, so that a late copy of its request starts no other.
+func (d *draft) reopen() {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.ending = false
+	d.number++
 }
 
 // describe returns what the draft changes. A writer by path wants its base to be the file's
@@ -109,6 +142,8 @@ func (d *draft) describe(r Request) (*api.TreeCommit, error) {
 	c := &api.TreeCommit{
 		Inode: r.GetInode(), Cut: d.cut, Size: d.reach, BaseTag: r.GetTag(), Attr: r.GetCommit().GetAttr(), Headers: r.GetHeaders(),
 		Draft: hash.Sum64(), Repeated: r.GetCommit().GetRepeated() && d.number == 0, Open: r.GetCommit().GetOpen(), Upload: r.GetCommit().GetUpload(),
+		Sequel: r.GetCommit().GetSequel(), Unclosed: r.GetCommit().GetUnclosed(), Aside: r.GetCommit().GetAside(),
+		Truncation: r.GetCommit().GetTruncation(), KeepOld: d.keepOld,
 	}
 	strict := r.GetCommit().GetStrict()
 	if r.GetAppend() {
@@ -159,6 +194,7 @@ func (d *draft) arrange(c *api.TreeCommit, pieces []int64, base int64) error {
 func (d *draft) store(ctx context.Context, r Request) (*api.Entry, error) {
 	var fullSince time.Time
 	var gone error // why the last copy-up has found nothing to copy
+	d.keepOld = r.GetCommit().GetOpen() && r.GetCommit().GetTruncation() != nil
 	for copyUps := 0; ; {
 		reply, err := d.propose(ctx, r)
 		switch {
@@ -171,6 +207,9 @@ func (d *draft) store(ctx context.Context, r Request) (*api.Entry, error) {
 			err = wait.For(ctx, fullPause)
 		case reply.GetCopyUp() == nil:
 			return reply.GetEntry(), nil
+		case d.keepOld: // a log goes on without it
+			d.keepOld = copyUps == 0 && d.s.copyUpToKeep(ctx, reply.GetCopyUp())
+			copyUps++
 		case !d.s.fits(reply.GetCopyUp()) && (copyUps == 0 || d.outgrow(r)): // a second answer says that the object is still there
 			copyUps = max(copyUps, 1)
 		case copyUps == maxCopyUps:
@@ -186,6 +225,13 @@ func (d *draft) store(ctx context.Context, r Request) (*api.Entry, error) {
 			return nil, err
 		}
 	}
+}
+
+// copyUpToKeep reports whether it has copied a version.
+func (s *Service) copyUpToKeep(ctx context.Context, c *api.CopyUp) bool {
+	ctx, cancel := context.WithTimeout(ctx, keepTimeout)
+	defer cancel()
+	return s.fits(c) && s.CopyUp(ctx, c) == nil
 }
 
 // propose asks the leader once. Before that, bytes may have to be written again, and need space for it.

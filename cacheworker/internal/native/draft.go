@@ -42,14 +42,13 @@ type draft struct {
 	staging   *staging    // nil while it fits on the disks
 	outgrown  atomic.Bool // the same, without the lock
 
-	ending bool        // it takes no more changes
-	wanted *time.Timer // gives the commit up; nil before that has begun
-	done   chan struct{}
-	outcome
+	ending  bool     // it takes no more changes
+	attempt *attempt // the last one; nil before the first
+	keepOld bool     // as in TreeCommit
 }
 
 func (s *Service) newDraft(r Request) *draft {
-	return &draft{s: s, id: r.GetId(), volume: r.Mount.GetId(), batch: s.Node.NewBatch(r.Mount.GetId()), done: make(chan struct{})}
+	return &draft{s: s, id: r.GetId(), volume: r.Mount.GetId(), batch: s.Node.NewBatch(r.Mount.GetId())}
 }
 
 // change does a write or a truncation, unless it is a repetition.
@@ -89,6 +88,10 @@ func (d *draft) write(ctx context.Context, r Request, data []byte) error {
 	if d.batch.Len() >= maxSpans {
 		return errs.E(errs.NoSpace, "", "", fmt.Errorf("the file was written at %d separate places since its last sync", maxSpans)).WithHint("sync it more often")
 	}
+	// The commit checks the quota. Until then one writer cannot fill the disk either.
+	if quota, _ := ufs.ParseQuota(r.Mount.GetOptions()); quota.Bytes > 0 && d.batch.Bytes()+e.Length-d.covered(e) > quota.Bytes {
+		return errs.E(errs.NoSpace, "", "", fmt.Errorf("the file exceeds the under-store's quota_bytes of %v", size.Bytes(quota.Bytes)))
+	}
 	ctx, cancel := context.WithTimeout(ctx, answerWithin)
 	defer cancel()
 	err := d.batch.Write(ctx, r.GetInode(), r.GetOffset(), data)
@@ -103,10 +106,6 @@ func (d *draft) write(ctx context.Context, r Request, data []byte) error {
 		return err
 	}
 	d.reach, d.written, d.scattered, d.shortage = max(d.reach, e.End()), e.End(), d.scattered || e.Offset < d.written, shortage{}
-	// The commit checks the quota. Until then one writer cannot fill the disk either.
-	if quota, _ := ufs.ParseQuota(r.Mount.GetOptions()); quota.Bytes > 0 && d.batch.Bytes() > quota.Bytes {
-		return errs.E(errs.NoSpace, "", "", fmt.Errorf("the file exceeds the under-store's quota_bytes of %v", size.Bytes(quota.Bytes)))
-	}
 	return nil
 }
 
@@ -179,19 +178,17 @@ func (d *draft) discard() {
 	begun := d.ending
 	d.ending = true
 	if d.mu.Unlock(); !begun {
-		d.end(outcome{err: errLost})
+		d.end(&outcome{err: errLost})
 	}
 }
 
 // end is called once, by the one who has set ending.
-func (d *draft) end(o outcome) {
-	d.endStaging(&o)
+func (d *draft) end(o *outcome) {
+	d.endStaging(o)
 	d.batch.Release()
-	d.outcome = o
-	close(d.done)
 	d.s.mu.Lock()
 	defer d.s.mu.Unlock()
-	d.s.outcomes.Add(d.id, o)
+	d.s.outcomes.Add(d.id, *o)
 	delete(d.s.drafts, d.id)
 	d.s.slots.Release(d.user)
 }

@@ -55,7 +55,9 @@ func (s *Service) Do(ctx context.Context, r Request, data []byte) (*api.DraftRep
 	case ctx.Err() != nil:
 		return nil, err
 	default:
-		return writes.Failure(err), nil
+		failure := writes.Failure(err)
+		failure.Retained = reply.GetRetained()
+		return failure, nil
 	}
 	reply.NowMs = time.Now().UnixMilli()
 	return reply, nil
@@ -79,7 +81,7 @@ func (s *Service) do(ctx context.Context, r Request, data []byte, reply *api.Dra
 		err = d.read(ctx, r, reply.GetData())
 	case api.DraftOp_DRAFT_OP_COMMIT:
 		o := s.commit(ctx, r, data)
-		reply.Entry, reply.Outgrown, err = o.entry, o.staged, o.err
+		reply.Entry, reply.Outgrown, reply.Retained, err = o.entry, o.staged, o.retained, o.err
 	case api.DraftOp_DRAFT_OP_KEEP:
 		_, err = s.find(ctx, r, false)
 	case api.DraftOp_DRAFT_OP_DISCARD:

@@ -25,7 +25,7 @@ func (l lockedFile) Commit(exclusive bool) error {
 	if !exclusive && !l.Writes {
 		return nil
 	}
-	return errorOf(l.Ops.Fsync())
+	return errorOf(l.Ops.CommitToUnlock())
 }
 
 func errorOf(status gofuse.Status) error {

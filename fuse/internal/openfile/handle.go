@@ -51,7 +51,8 @@ type Ops interface {
 
 // WriteOps are called only for a Handle that writes.
 type WriteOps interface {
-	Write(in *gofuse.WriteIn, data []byte) gofuse.Status
+	// Write may be short if space runs out.
+	Write(in *gofuse.WriteIn, data []byte) (int, gofuse.Status)
 	Fallocate(in *gofuse.FallocateIn) gofuse.Status
 	// Flush comes with the close of each copy of a descriptor: also when a shell has
 	// redirected its output, or a child starts another program. So it commits only for a
@@ -67,6 +68,8 @@ type LockOps interface {
 	JoinLocks() (*locktable.File, error)
 	// MoveToNewest follows the grant of a lock.
 	MoveToNewest(flock bool) gofuse.Status
+	// CommitToUnlock is Fsync, after whose failure those changes are never committed.
+	CommitToUnlock() gofuse.Status
 }
 
 // ErrOldVersion refuses a lock to a descriptor that cannot move to the newest version.

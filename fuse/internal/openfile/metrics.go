@@ -11,6 +11,7 @@ type metrics struct {
 	all          []prometheus.Collector
 
 	passedBytes prometheus.Counter
+	outdated    prometheus.Counter
 }
 
 func newMetrics() *metrics {
@@ -37,7 +38,11 @@ func newMetrics() *metrics {
 		Name: "millrace_fuse_passthrough_opened_bytes_total",
 		Help: "Sizes of the files opened for passthrough. The kernel does not tell how much of them it reads.",
 	})
-	m.all = []prometheus.Collector{m.readBytes, m.writtenBytes, m.passedBytes, opens}
+	m.outdated = prometheus.NewCounter(prometheus.CounterOpts{
+		Name: "millrace_fuse_passthrough_outdated_total",
+		Help: "Files that were edited while programs had them open by passthrough, and so kept the old version.",
+	})
+	m.all = []prometheus.Collector{m.readBytes, m.writtenBytes, m.passedBytes, m.outdated, opens}
 	return m
 }
 
@@ -52,3 +57,6 @@ func (t *Table) CountOpen(passthrough bool, why Reason) {
 		t.metrics.copied[why].Inc()
 	}
 }
+
+// CountOutdated counts a file whose readers by passthrough miss an edit.
+func (t *Table) CountOutdated() { t.metrics.outdated.Inc() }

@@ -11,14 +11,15 @@ import (
 
 // Write answers a WRITE.
 func (t *Table) Write(h *Handle, in *gofuse.WriteIn, data []byte) (uint32, gofuse.Status) {
-	if status := h.Ops.Write(in, data); status != gofuse.OK {
+	n, status := h.Ops.Write(in, data)
+	if status != gofuse.OK {
 		return 0, status
 	}
-	t.metrics.writtenBytes.Add(float64(len(data)))
+	t.metrics.writtenBytes.Add(float64(n))
 	if flagsOf(in)&syscall.O_DSYNC != 0 {
-		return uint32(len(data)), h.Ops.Fsync()
+		return uint32(n), h.Ops.Fsync()
 	}
-	return uint32(len(data)), gofuse.OK
+	return uint32(n), gofuse.OK
 }
 
 // flagsOf returns those of the descriptor that a write came by.
@@ -37,15 +38,15 @@ func AuthorOf(in *gofuse.WriteIn) uint64 {
 	return Anybody
 }
 
-// Apply makes a write, and returns its offset.
-func (d *Draft) Apply(in *gofuse.WriteIn, data []byte) (at int64, err error) {
+// Apply makes a write, and returns its offset and how much it has written.
+func (d *Draft) Apply(in *gofuse.WriteIn, data []byte) (at int64, n int, err error) {
 	if flagsOf(in)&syscall.O_APPEND != 0 { // the kernel may not know where the end is
 		at = d.Size()
-		_, err = d.Append(data)
-		return at, err
+		n, err = d.Append(data)
+		return at, n, err
 	}
-	_, err = d.WriteAt(data, int64(in.Offset))
-	return int64(in.Offset), err
+	n, err = d.WriteAt(data, int64(in.Offset))
+	return int64(in.Offset), n, err
 }
 
 // The modes of fallocate(2) that a mount knows.

@@ -176,6 +176,9 @@ func (b *Back) Rename(cancel <-chan struct{}, in *gofuse.RenameIn, oldName, newN
 	case len(newName) > kernel.MaxNewName:
 		return gofuse.Status(syscall.ENAMETOOLONG)
 	}
+	if status := b.t.CommitRenamed(client.Name{Path: from.path()}, client.Name{Path: to.path()}, mode); status != gofuse.OK {
+		return status
+	}
 	trees := b.t.Changing(in.Pid)
 	lock := b.w.lockPaths(pathlock.Move, from, to)
 	defer lock.Unlock()

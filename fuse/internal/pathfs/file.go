@@ -86,10 +86,10 @@ func (o *openFile) VersionGone() (repeated bool) {
 	return false
 }
 
-func (o *openFile) Write(in *gofuse.WriteIn, data []byte) gofuse.Status {
-	_, err := o.draft.writer.Apply(in, data)
+func (o *openFile) Write(in *gofuse.WriteIn, data []byte) (int, gofuse.Status) {
+	_, n, err := o.draft.writer.Apply(in, data)
 	o.draft.wrote(openfile.AuthorOf(in))
-	return o.fs.Through.draftStatus("write", o.draft, err)
+	return n, o.fs.Through.draftStatus("write", o.draft, err)
 }
 
 func (o *openFile) Fallocate(in *gofuse.FallocateIn) gofuse.Status {

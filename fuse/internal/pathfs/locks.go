@@ -120,3 +120,5 @@ func (w *Through) confirmLocks(d *draft) {
 func (w *Through) confirmLocksAt(p string) error {
 	return w.Locks.Find(locktable.Key{Path: p}).Confirm(w.Req.Life)
 }
+
+func (o *openFile) CommitToUnlock() gofuse.Status { return o.Fsync() }

@@ -1,7 +1,6 @@
 package treefs
 
 import (
-	"syscall"
 	"time"
 
 	gofuse "github.com/hanwen/go-fuse/v2/fuse"
@@ -60,39 +59,6 @@ func (n *node) setLater(c client.AttrChange) bool {
 		u.atime = *c.ATime
 	}
 	return true
-}
-
-// resize sets the size. ftruncate(2) is a write; truncate(2) commits, since no close follows it.
-func (t *FS) resize(n *node, in *gofuse.SetAttrIn) (status gofuse.Status) {
-	fence, err := t.fence(in.Pid)
-	if err != nil {
-		return t.failed("truncate", n, err)
-	}
-	o := t.opened(in)
-	byName := o == nil || !o.Writes
-	if byName {
-		if o, _, status = t.open(t.Req.Life, n, &in.Caller, syscall.O_WRONLY); status != gofuse.OK {
-			return status
-		}
-		defer t.leave(o)
-	}
-	n.io.Lock()
-	defer n.io.Unlock()
-	if !byName { // the newest version may have another size
-		before := n.version
-		if e, err := t.Leader.Stat(t.Req.Life, n.inode); err != nil {
-			return t.failed("truncate", n, err)
-		} else if status := t.refresh(n, e, "truncate"); status != gofuse.OK {
-			return status
-		} else if n.version != before {
-			t.dropPages(n)
-		}
-	}
-	n.open.draft.Fence(fence)
-	if err := t.truncate(n, int64(in.Size), in.LockOwner); err != nil || !byName {
-		return t.failed("truncate", n, err)
-	}
-	return t.commit(n)
 }
 
 // SetACL implements dispatch.Changer.
@@ -168,6 +134,9 @@ func (t *FS) GetAttr(cancel <-chan struct{}, in *gofuse.GetAttrIn, out *gofuse.A
 // fillAttr enters what the leader has said of a node, and shows the node.
 func (t *FS) fillAttr(a *gofuse.Attr, n *node, e *client.Entry) {
 	v := n.show(e)
+	if t.noteEdit(n, e); v.news { // size and time may not tell the kernel
+		t.dropPages(n)
+	}
 	inode := v.Inode()
 	*a = gofuse.Attr{
 		Ino: t.number(n), Size: uint64(v.Size), Blocks: uint64(v.bytes+fileattr.StatBlock-1) / fileattr.StatBlock, Blksize: fileattr.IOSize,

@@ -1,36 +1,43 @@
 package treefs
 
 import (
-	"context"
-	"log/slog"
+	"cmp"
+	"path"
+	"syscall"
 	"time"
 
 	gofuse "github.com/hanwen/go-fuse/v2/fuse"
-	"golang.org/x/sync/errgroup"
 
 	"millrace/client"
 	"millrace/internal/errs"
-	"millrace/internal/wait"
 )
+
+const noSpace = gofuse.Status(syscall.ENOSPC)
+
+// cause is what has asked for a commit.
+type cause uint8
 
 const (
-	// saveAfter is how long appends to a file of a tree stay uncommitted while it is open.
-	saveAfter = 10 * time.Second
-	// saveAtEnd bounds their commits when the mount ends.
-	saveAtEnd = 5 * time.Second
-	maxSaving = 64 // at a time
+	byMount cause = iota // and no program
+	bySync               // or by an unlock or a rename
+	byClose              // of one of perhaps several descriptors
+	byLastClose
 )
 
-// commit returns when the tree has what was written to a node with a draft, and takes it for finished.
-// io is held.
-func (t *FS) commit(n *node) gofuse.Status {
+// commit returns when the tree has what was written to a node with a draft. io is held.
+func (t *FS) commit(n *node, by cause) gofuse.Status {
 	d := n.open.draft
-	status := t.store(n, false)
-	if status != gofuse.OK {
+	status := t.failed("commit", n, t.store(n, by))
+	if d.refused = (time.Time{}); status == noSpace {
+		d.refused = time.Now()
+	}
+	if status != gofuse.OK || by == byMount { // its authors still owe a close
 		return status
 	}
 	changes, _ := d.Progress()
-	if d.Committed(changes); !d.unfinished || n.isRemoved() {
+	d.Committed(changes)
+	t.Leader.Finish(d.Writer)
+	if d.closed = d.closed || by == byClose && d.Size() > 0; !d.unfinished || n.isRemoved() {
 		return gofuse.OK
 	}
 	err := t.Leader.Closed(t.writing, n.mount, n.inode)
@@ -40,95 +47,104 @@ func (t *FS) commit(n *node) gofuse.Status {
 	return t.failed("commit", n, err)
 }
 
-// commitUnasked is commit where the writer has neither closed nor synced.
-func (t *FS) commitUnasked(n *node) gofuse.Status {
-	if !n.back {
-		return t.commit(n)
-	}
-	return t.store(n, true)
+// options returns those of a commit. Readers treat a small file the same whether it is closed or not,
+// unless it displaces a large one.
+func (d *draft) options(by cause) client.CommitOptions {
+	closes := by == byLastClose || by == byClose && !d.closed && d.holders == 1
+	return client.CommitOptions{Unasked: by == byMount, Unclosed: !closes && (d.Size() >= minPinned || d.displaces)}
 }
 
-func (t *FS) store(n *node, unasked bool) gofuse.Status {
+func (t *FS) store(n *node, by cause) error {
 	d, u := n.open.draft, n.unsaved
-	if u == nil {
-		return t.failed("commit", n, d.Err())
+	if u == nil || d.Err() != nil {
+		return d.Err()
 	}
+	rewrites := d.rewrites()
+	if rewrites && d.incomplete && by != byMount {
+		return errs.Errorf(errs.NoSpace, "a write has failed, so the file keeps its old bytes")
+	}
+	d.displaces = d.displaces || rewrites && n.version.Size >= minPinned
 	times := client.AttrChange{MTime: new(u.mtime)} // which programs may have seen
 	if !u.atime.IsZero() {
 		times.ATime = new(u.atime)
 	}
-	base, commit := d.Entry(), d.Sync
-	if unasked {
-		commit = d.Save
-	}
+	old, base := n.version, d.Entry()
 	err := d.SetAttr(times)
 	if err == nil {
-		err = commit()
+		err = t.Leader.Commit(d.Writer, d.options(by))
 	}
-	if n.back && d.Entry() != n.version { // else there was nothing to commit
-		d.unfinished = unasked || d.Entry() == base // a writer that jumps a lot saves by itself
+	if n.back && d.Entry() != old { // else there was nothing to commit
+		d.unfinished = by == byMount || d.Entry() == base // a writer that jumps a lot saves by itself
 	}
 	if err == nil {
 		err = t.advance(n, d.Entry())
 	}
 	if err != nil {
-		return t.failed("commit", n, err)
+		return err
 	}
-	own := *n.version
-	own.Asked = time.Now() // later answers count, also the older versions that a restore brings back
-	t.committed.Add(n.inode, &own)
-	d.rewrites = false
+	t.remember(n.version)
 	t.changed.Store(new(time.Now()))
-	if n.version != base && n.version.Inode().Prior != base.Inode().Version { // it has the changes of others too
+	if hasOthersChanges(n.version, old, rewrites) {
 		t.dropPages(n)
 	}
-	return gofuse.OK
+	return nil
 }
 
-// run commits the appends to files that stay open, until ctx ends.
-func (t *FS) run(ctx context.Context) {
-	for wait.For(ctx, time.Second) == nil {
-		t.save(time.Now().Add(-saveAfter))
-	}
+// hasOthersChanges reports whether the result of a commit may have their writes, or their truncation.
+func hasOthersChanges(e, base *client.Entry, rewritten bool) bool {
+	now, old := e.Inode(), base.Inode()
+	return e != base && (now.Prior != old.Version || now.Content != old.Content && base.Size > 0 && !rewritten)
 }
 
-// cutOff ends the commits that still wait a moment after ctx has ended.
-func (t *FS) cutOff(ctx context.Context) {
-	<-ctx.Done()
-	select {
-	case <-t.writing.Done():
-	case <-time.After(saveAtEnd):
-		t.stopWriting()
-	}
+// remember keeps the result of a change for the opens that it has overtaken.
+func (t *FS) remember(e *client.Entry) {
+	own := *e
+	own.Asked = time.Now() // later answers count, also the older versions that a restore brings back
+	t.committed.Add(e.Inode().Number, &own)
 }
 
-// save commits the files that were only appended to, the first time before a limit.
-func (t *FS) save(limit time.Time) {
-	var all errgroup.Group
-	all.SetLimit(maxSaving)
-	for _, n := range t.nodes.unsavedBefore(limit) {
-		all.Go(func() error {
-			n.io.Lock()
-			defer n.io.Unlock()
-			if n.unsaved != nil && !n.open.draft.rewrites && !n.open.draft.Outgrown() && !n.isRemoved() && n.open.draft.Err() == nil {
-				t.commitUnasked(n) // a failure is logged, and told by the next call
-			}
-			return nil
-		})
-	}
-	_ = all.Wait() // none fails
-}
-
-// End commits appends, and discards the other changes of programs that were cut off.
-func (t *FS) End() {
-	t.save(time.Now())
-	t.stopWriting()
-	for _, n := range t.nodes.unsavedBefore(time.Now()) {
-		n.io.Lock()
-		if n.unsaved != nil && !n.isRemoved() {
-			t.Log.Warn("the mount ended while a file was rewritten; what was not closed or synced is lost", slog.String("path", n.path()))
-			n.open.draft.Abort()
+// markClosed follows the last close. After a failure, the file is read without passthrough. io is held.
+func (t *FS) markClosed(n *node) {
+	if n.open.draft.wrote && n.version.Inode().Unclosed {
+		if e, err := t.Leader.MarkClosed(t.writing, n.version); err == nil {
+			t.remember(e)
 		}
-		n.io.Unlock()
 	}
+}
+
+// CommitRenamed commits the files that a rename is about to move, so that nobody finds them empty at their new names.
+func (t *FS) CommitRenamed(from, to client.Name, mode client.RenameMode) gofuse.Status {
+	status := t.commitNamed(from)
+	if status == gofuse.OK && mode == client.RenameExchange {
+		return t.commitNamed(to)
+	}
+	return status
+}
+
+func (t *FS) commitNamed(at client.Name) gofuse.Status {
+	name := cmp.Or(at.Name, path.Base(at.Path))
+	candidates := t.nodes.unsaved(func(n *node) bool { return path.Base(n.name) == name || n.latest.Inode().Links > 1 })
+	if len(candidates) == 0 {
+		return gofuse.OK
+	}
+	var e *client.Entry
+	var err error
+	if at.Path != "" {
+		e, err = t.Client.Stat(t.Req.Life, at.Path, client.StatOptions{})
+	} else {
+		e, _, err = t.Leader.Lookup(t.Req.Life, at)
+	}
+	if e == nil || e.Inode() == nil || e.IsLink() {
+		return t.Faults.ChangeStatus("rename", candidates[0].path(), err)
+	}
+	n := t.nodes.of(e.Inode().Number)
+	if n == nil {
+		return gofuse.OK
+	}
+	n.io.Lock()
+	defer n.io.Unlock()
+	if n.unsaved == nil {
+		return gofuse.OK
+	}
+	return t.commit(n, bySync)
 }

@@ -19,10 +19,29 @@ type draft struct {
 	wrote   bool // ever
 	// unfinished says that write-back waits for a close: the file was made, or last committed, without one.
 	unfinished bool
-	rewrites   bool // committed bytes were changed since the last commit, so that only a close or an fsync commits
+	closed     bool      // a close has committed it, so a close may not be the last
+	displaces  bool      // it has replaced a version to which readers may be pinned
+	incomplete bool      // the last write has failed
+	refused    time.Time // when the last commit has found no space; zero if it has not
+	pace       pace
 }
 
-// enterLive opens a live node. io is held.
+// rewrites reports whether the next commit takes all old bytes from the file.
+func (d *draft) rewrites() bool {
+	emptied, _ := d.Rewriting()
+	return emptied
+}
+
+// willReplace reports whether that holds also for the newer version of e.
+func (d *draft) willReplace(e *client.Entry) bool {
+	emptied, pending := d.Rewriting()
+	return emptied && (!pending || e.Inode().Truncation != 0)
+}
+
+// wasJustRefused reports whether a commit for which no program asks is not worth another try yet.
+func (d *draft) wasJustRefused() bool { return time.Since(d.refused) < time.Second }
+
+// enterLive opens a node that is live, or becomes so. io is held.
 func (t *FS) enterLive(o *openFile, by *gofuse.Caller, flags uint32, fence uint64) error {
 	n := o.node
 	if n.open.file == nil {
@@ -50,7 +69,7 @@ func (t *FS) enterLive(o *openFile, by *gofuse.Caller, flags uint32, fence uint6
 	if by.Uid != 0 {
 		t.dropPrivileges(n)
 	}
-	return t.truncate(n, 0, openfile.Nobody)
+	return t.empty(n)
 }
 
 // leaveDraft takes a writer's hold back. io is held.
@@ -59,8 +78,10 @@ func (t *FS) leaveDraft(n *node) {
 	if d.holders--; d.holders > 0 {
 		return
 	}
-	if n.open.count > 0 || !n.isRemoved() {
-		t.commit(n) // no program waits for the answer: a failure is logged
+	if n.open.count == 0 && n.isRemoved() {
+		t.Leader.Finish(d.Writer)
+	} else if !d.wasJustRefused() && t.commit(n, byLastClose) == gofuse.OK { // no program waits for the answer: a failure is logged
+		t.markClosed(n)
 	}
 	d.Abort()
 	n.open.draft = nil
@@ -69,7 +90,7 @@ func (t *FS) leaveDraft(n *node) {
 	lost := n.unsaved != nil
 	n.unsaved = nil
 	if n.mu.Unlock(); lost {
-		t.dropAttr(n)
+		t.dropPages(n)
 	}
 }
 
@@ -79,29 +100,18 @@ func (n *node) isRemoved() bool {
 	return inode.Links == 0 && !inode.Dropped
 }
 
-// edited enters a change of a node's bytes from an offset on, which has written so many. io is held.
-func (n *node) edited(from, written int64, author uint64) {
+// edited enters a change of a node's bytes, which has written so many. io is held.
+func (n *node) edited(written int64, author uint64) {
 	d, now := n.open.draft, time.Now()
-	d.wrote, d.rewrites = true, d.rewrites || from < n.version.Size
+	d.wrote = true
 	d.Changed(author)
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if n.paged = 0; n.unsaved == nil {
-		n.unsaved = &unsaved{since: now}
+		n.unsaved = &unsaved{due: now.Add(saveAfter)}
 	}
 	n.unsaved.written += written
 	n.unsaved.size, n.unsaved.mtime, n.unsaved.ctime = d.Size(), now, now
-}
-
-// truncate sets the size of a node that has a draft. io is held.
-func (t *FS) truncate(n *node, size int64, author uint64) (err error) {
-	if d := n.open.draft; size != d.Size() { // else it would make the draft replace what others write
-		err = d.Truncate(size)
-	}
-	if err == nil {
-		n.edited(size, 0, author)
-	}
-	return err
 }
 
 // dropPrivileges clears the bits that a write by an unprivileged user clears.

@@ -1,13 +1,17 @@
 package treefs
 
 import (
+	"errors"
+	"time"
+
 	gofuse "github.com/hanwen/go-fuse/v2/fuse"
 
 	"millrace/fuse/internal/openfile"
+	"millrace/internal/errs"
 )
 
 // openFile is an open descriptor of a tree node, and implements openfile.Ops. It has a version of its
-// own only if the node is pinned.
+// own if the node was pinned at the open, and reads that while the node stays so.
 type openFile struct {
 	openfile.Handle
 	fs       *FS
@@ -31,56 +35,36 @@ func (t *FS) opened(in *gofuse.SetAttrIn) (o *openFile) {
 
 func (o *openFile) Path() string { return o.path }
 
-func (o *openFile) VersionGone() (repeated bool) {
-	o.fs.Entries.Drop(o.path)
-	return false
-}
-
-func (o *openFile) Read(cancel <-chan struct{}, in *gofuse.ReadIn, buf []byte) (gofuse.ReadResult, gofuse.Status) {
-	t, n := o.fs, o.node
-	if n.oldPages.Store(false); o.File != nil {
-		return t.Files.Read(cancel, in, buf, &o.Handle)
-	}
-	if n.appended() != nil {
-		n.io.Lock()
-		t.followAppends(n)
-		n.io.Unlock()
-	}
-	ctx := t.Req.Context(cancel, in.Pid)
-	defer ctx.End()
-	n.io.RLock()
-	defer n.io.RUnlock()
-	var got int
-	var err error
-	if buf, d := buf[:min(int(in.Size), len(buf))], n.open.draft; d != nil && d.wrote { // its versions are not worth caching
-		got, err = d.ReadAt(buf, int64(in.Offset))
-	} else {
-		got, err = n.open.file.ReadAtContext(ctx, buf, int64(in.Offset))
-	}
-	return t.Files.Reply(&o.Handle, buf, got, err)
-}
-
-func (o *openFile) Write(in *gofuse.WriteIn, data []byte) gofuse.Status {
+func (o *openFile) Write(in *gofuse.WriteIn, data []byte) (int, gofuse.Status) {
 	t, n, writer := o.fs, o.node, in.Pid
 	if in.WriteFlags&gofuse.WRITE_CACHE != 0 { // pages of a mapping, which a thread of the kernel may write
 		writer = o.opener
 	}
 	fence, err := t.fence(writer)
 	if err != nil {
-		return t.failed("write", n, err)
+		return 0, t.failed("write", n, err)
 	}
 	n.io.Lock()
 	defer n.io.Unlock()
-	if t.followAppends(n); in.WriteFlags&gofuse.WRITE_KILL_SUIDGID != 0 {
+	if t.follow(n); in.WriteFlags&gofuse.WRITE_KILL_SUIDGID != 0 {
 		t.dropPrivileges(n)
 	}
-	n.open.draft.Fence(fence)
-	at, err := n.open.draft.Apply(in, data)
-	if err != nil {
-		return t.failed("write", n, err)
+	d := n.open.draft
+	if !d.refused.IsZero() && int64(in.Offset)+int64(len(data)) > d.Size() { // it grows no further until there is space
+		if status := t.commit(n, byMount); status != gofuse.OK {
+			d.incomplete = true
+			return 0, status
+		}
 	}
-	n.edited(at, int64(len(data)), openfile.AuthorOf(in))
-	return gofuse.OK
+	d.Fence(fence)
+	end := d.Size()
+	at, written, err := d.Apply(in, data)
+	if d.incomplete = errors.Is(err, errs.NoSpace) && written < len(data); err != nil && (written == 0 || d.Err() != nil) {
+		return 0, t.failed("write", n, err)
+	}
+	d.pace.note(at == end, written, time.Now())
+	n.edited(int64(written), openfile.AuthorOf(in))
+	return written, gofuse.OK
 }
 
 func (o *openFile) Fallocate(in *gofuse.FallocateIn) gofuse.Status {
@@ -92,13 +76,9 @@ func (o *openFile) Fallocate(in *gofuse.FallocateIn) gofuse.Status {
 	n.io.Lock()
 	defer n.io.Unlock()
 	n.open.draft.Fence(fence)
-	from := n.open.draft.Size()
-	if in.Mode&openfile.ZeroingModes != 0 {
-		from = min(from, int64(in.Offset))
-	}
 	changed, err := n.open.draft.Allocate(in)
 	if changed {
-		n.edited(from, 0, openfile.Anybody)
+		n.edited(0, openfile.Anybody)
 	}
 	return t.failed("fallocate", n, err)
 }
@@ -113,13 +93,17 @@ func (o *openFile) Flush(in *gofuse.FlushIn) gofuse.Status {
 		return t.failed("commit", n, err)
 	}
 	written, onlyEmptied := d.Owes(in.LockOwner)
-	if written || onlyEmptied && n.unsaved != nil && (!d.rewrites || t.Files.IsLastClose(&o.Handle, t.number(n), in.Pid)) {
-		return t.commit(n)
+	if written || onlyEmptied && n.unsaved != nil && (!d.rewrites() || t.Files.IsLastClose(&o.Handle, t.number(n), in.Pid)) {
+		return t.commit(n, byClose)
 	}
 	return gofuse.OK
 }
 
-func (o *openFile) Fsync() gofuse.Status {
+func (o *openFile) Fsync() gofuse.Status { return o.sync(false) }
+
+func (o *openFile) CommitToUnlock() gofuse.Status { return o.sync(true) }
+
+func (o *openFile) sync(lastChance bool) gofuse.Status {
 	t, n := o.fs, o.node
 	if current := t.nodes.of(n.inode); current != nil && o.File != nil {
 		n = current
@@ -129,7 +113,11 @@ func (o *openFile) Fsync() gofuse.Status {
 	if n.open == nil || n.open.draft == nil {
 		return gofuse.OK
 	}
-	return t.commit(n)
+	status := t.commit(n, bySync)
+	if status == noSpace && lastChance {
+		n.open.draft.Fail(errs.Errorf(errs.NoSpace, "there was no space for what was written under a lock").WithHint("open the file again"))
+	}
+	return status
 }
 
 func (o *openFile) Release() {

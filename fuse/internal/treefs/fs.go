@@ -22,6 +22,7 @@ const (
 	// spaceTimeout bounds a statfs(2), which also tells a mount that lives from one that is dead.
 	spaceTimeout = 500 * time.Millisecond
 	maxCommitted = 8192
+	maxFoundDirs = 1024
 )
 
 // FS answers the requests about tree nodes, and implements dispatch.Trees. It gets only those whose
@@ -42,6 +43,9 @@ type FS struct {
 	expiring sync.Mutex
 	// committed has the last commits by their inodes, for the opens that they have overtaken.
 	committed *lru.Cache[uint64, *client.Entry]
+	// foundDirs has the directories of the last lookups by their paths, for the renames that replace them.
+	foundDirs *lru.Cache[string, *node]
+	wake      chan struct{} // has the commits by time looked after
 	// changed is when a change by this mount was last done.
 	changed atomic.Pointer[time.Time]
 	spaces  sync.Map // the last client.Space, by mount ID
@@ -55,13 +59,14 @@ type FS struct {
 
 // New returns the tree nodes of a mount.
 func New(s *shared.State, trees *client.Trees, root *client.Entry) *FS {
-	t := &FS{State: s, Leader: trees, nodes: newTable(root)}
+	t := &FS{State: s, Leader: trees, nodes: newTable(root), wake: make(chan struct{}, 1)}
 	t.writing, t.stopWriting = context.WithCancel(context.WithoutCancel(s.Req.Life))
 	t.changed.Store(new(time.Time))
 	if t.nodes.root != nil {
 		t.showPermissions(t.nodes.root, root)
 	}
 	t.committed, _ = lru.New[uint64, *client.Entry](maxCommitted) // fails for a size below one only
+	t.foundDirs, _ = lru.New[string, *node](maxFoundDirs)         // likewise
 	return t
 }
 
@@ -129,7 +134,11 @@ func (t *FS) reply(out *gofuse.EntryOut, e *client.Entry, toWrite bool) *node {
 	if e.IsLink() || !e.Dir && e.Inode().Links > 1 {
 		named = 0
 	}
+	t.noteEdit(t.nodes.of(e.Inode().Number), e)
 	n := t.nodes.refer(e, named, toWrite)
+	if e.Dir {
+		t.foundDirs.Add(e.Path, n)
+	}
 	out.NodeId, out.Generation = n.id, 1
 	out.SetEntryTimeout(named)
 	out.SetAttrTimeout(t.answers.give(n, e))

@@ -30,15 +30,10 @@ func (o *openFile) MoveToNewest(flock bool) gofuse.Status {
 	}
 	var status gofuse.Status
 	n.io.Lock()
-	n.mu.Lock()
-	n.learn(e)
-	n.mu.Unlock()
-	before := n.version
-	if n.live || !flock {
-		status = t.refresh(n, e, "lock")
+	if n.hear(e); !flock || !n.isBehind(e) {
+		status = t.catchUp(n, e, "lock")
 	}
-	moved := n.version != before
-	if n.io.Unlock(); moved {
+	if n.io.Unlock(); n.dropping.Load() > 0 {
 		t.Kernel.DropPages(n.id)
 	}
 	return status

@@ -22,9 +22,10 @@ func (t *FS) did(e *client.Entry, dirs ...*node) {
 		dir.touch(e)
 	}
 	if n := t.nodes.of(e.Inode().Number); n != nil {
-		n.mu.Lock()
-		defer n.mu.Unlock()
-		n.learn(e)
+		n.hear(e)
+		if e.Inode().Links == 0 {
+			n.unname()
+		}
 	}
 }
 
@@ -124,11 +125,25 @@ func (t *FS) Rename(_ <-chan struct{}, in *gofuse.RenameIn, oldName, newName str
 	case t.checkDir(in.Pid, to, newName) != nil:
 		return kernel.Retry
 	}
+	if status := t.CommitRenamed(from.child(oldName), to.child(newName), mode); status != gofuse.OK {
+		return status
+	}
 	e, err := t.Changing(in.Pid).Rename(t.Req.Life, from.child(oldName), to.child(newName), mode)
-	t.did(e, from, to)
+	if t.did(e, from, to); e != nil && e.Dir && mode == client.RenameReplace {
+		t.replacedDir(e)
+	}
 	if t.Moved(e); mode == client.RenameExchange { // with what may be a directory
 		from.expire()
 		to.expire()
 	}
 	return t.status("rename", from, err)
+}
+
+// replacedDir enters that the directory of e has taken the name of any that the kernel has just looked up there.
+func (t *FS) replacedDir(e *client.Entry) {
+	if n, ok := t.foundDirs.Peek(e.Path); ok && n.inode != e.Inode().Number && n.path() == e.Path {
+		n.unname()
+		n.expire()
+		t.dropAttr(n)
+	}
 }

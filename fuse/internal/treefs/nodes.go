@@ -16,8 +16,7 @@ import (
 const treeBit = 1 << 63
 
 // node is what a node ID in a tree stands for: an inode, and while it is open, one version of
-// it. An open node is pinned to that version, or live: then it follows appends and this mount's
-// writes.
+// it. An open node is pinned to that version, or live: then it follows all changes.
 type node struct {
 	id, mount, inode uint64
 	back             bool   // under write-back
@@ -30,6 +29,7 @@ type node struct {
 	// oldPages has every open drop the kernel's pages, until a read shows that one of them has. An
 	// open may overtake the one that was answered before it.
 	oldPages atomic.Bool
+	dropping atomic.Int32 // the invalidations of its pages that are under way
 
 	mu        sync.Mutex
 	name      string // the path at which the kernel has it
@@ -40,6 +40,9 @@ type node struct {
 	version   *client.Entry // nil unless it is open; changed with io held too, as are the next two
 	live      bool
 	unsaved   *unsaved  // nil if all is committed
+	passed    bool      // it is passed through, or its first open is still trying that
+	reported  bool      // that it misses an edit for that reason
+	checked   time.Time // when a read last asked for the newest version
 	wanted    time.Time // until when a writer is on its way to it
 	told      uint64    // the version whose size the kernel was told last
 	retold    bool      // it was told another one before, and may not have taken the later answer
@@ -54,7 +57,8 @@ type node struct {
 type unsaved struct {
 	size, written       int64
 	atime, mtime, ctime time.Time // atime may be zero
-	since               time.Time
+	due                 time.Time // when it is committed by time
+	awaited             bool      // another mount waits for that
 }
 
 func (n *node) child(name string) client.Name {
@@ -78,6 +82,13 @@ func (n *node) rename(p string, cached time.Duration) {
 	if n.name, n.nameSince, n.named, n.misnamed = p, time.Now(), (time.Time{}), false; cached > 0 {
 		n.named = n.nameSince.Add(cached + kernel.AttrGrace)
 	}
+}
+
+// unname enters that the kernel knows n to have lost its name, so that requests come by descriptors.
+func (n *node) unname() {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.named = time.Time{}
 }
 
 // learn enters an answer of the leader, unless a later one is known, and returns the latest. The
@@ -127,22 +138,13 @@ func (n *node) amend(change func(*client.Entry)) {
 	}
 }
 
-// follows reports whether an open node can go on to the version of e. The lock is held.
-func (n *node) follows(e *client.Entry) bool {
-	return n.live && e.Inode().Continues(n.version.Inode())
-}
-
-// isBehind reports whether n is open at a version that new opens are not to see. The lock is held.
-func (n *node) isBehind(e *client.Entry) bool {
-	return n.version != nil && e.Inode().Version > n.version.Inode().Version && !n.follows(e)
-}
-
 // view is a node as programs see it.
 type view struct {
 	client.Entry
 
 	bytes        int64
 	atime, ctime time.Time
+	news         bool // the node is open, and has just heard of another host's version
 }
 
 // show enters an answer of the leader, and returns what the kernel is to be told.
@@ -155,6 +157,7 @@ func (n *node) show(e *client.Entry) view {
 		content = n.version
 	}
 	v := view{Entry: *e, bytes: content.Inode().Bytes, atime: e.Attr.ATime, ctime: e.Attr.CTime}
+	v.news = n.version != nil && content.Inode().Version > max(n.version.Inode().Version, n.told)
 	n.retold = n.retold || n.told != content.Inode().Version
 	v.Size, v.MTime, n.told = content.Size, content.MTime, content.Inode().Version
 	if u := n.unsaved; u != nil {
@@ -219,7 +222,7 @@ func (t *table) refer(e *client.Entry, named time.Duration, toWrite bool) *node 
 	n := t.current[e.Inode().Number]
 	if n != nil {
 		n.mu.Lock()
-		if n.unsaved == nil && n.isBehind(e) || toWrite && n.version != nil && !n.live {
+		if n.isBehind(e) || toWrite && n.passed {
 			n.mu.Unlock()
 			n = nil
 		}
@@ -269,13 +272,13 @@ func (t *table) setWriting(n *node, writing bool) {
 	}
 }
 
-// unsavedBefore returns the nodes with changes from before a time that are not committed.
-func (t *table) unsavedBefore(limit time.Time) (all []*node) {
+// unsaved returns the nodes that have changes which are not committed, and that match. Their locks are held for that.
+func (t *table) unsaved(match func(*node) bool) (all []*node) {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
 	for n := range t.writing {
 		n.mu.Lock()
-		if n.unsaved != nil && !n.unsaved.since.After(limit) {
+		if n.unsaved != nil && match(n) {
 			all = append(all, n)
 		}
 		n.mu.Unlock()

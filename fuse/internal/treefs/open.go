@@ -13,15 +13,6 @@ import (
 	"millrace/internal/errs"
 )
 
-// A file that is shorter than tailingSize and was changed within tailingAge may be a log that is
-// still written, so its readers follow appends. So do those of files that are changed under locks, which
-// move them to the newest version. But HDF5 takes flock(2) on all that it writes, so that kind counts
-// for short files alone.
-const (
-	tailingSize = 64 << 20
-	tailingAge  = time.Minute
-)
-
 // openInode is a node of a tree while it is open. The node's io guards it.
 type openInode struct {
 	count   int
@@ -60,6 +51,9 @@ func (t *FS) open(ctx context.Context, n *node, by *gofuse.Caller, flags uint32)
 	if err == nil && !back && (t.wasMovedOrRemoved(n, e) || n.back && e.Inode().Links == 0) { // it may have left the tree for its object
 		err = errs.Stale
 	}
+	if err == nil && kernel.Writes(flags) && flags&syscall.O_TRUNC == 0 {
+		e, err = t.awaitTruncation(ctx, e)
+	}
 	var o *openFile
 	var why openfile.Reason
 	if err == nil {
@@ -88,22 +82,20 @@ func (t *FS) enter(ctx context.Context, n *node, e *client.Entry, by *gofuse.Cal
 	}
 	n.io.Lock()
 	defer n.io.Unlock()
-	if own, ok := t.committed.Peek(n.inode); ok && own.Asked.After(e.Asked) && own.Inode().Version > e.Inode().Version {
-		e = own
-	}
-	if !t.fits(n, e, o.Writes) && !insist {
+	e = t.orOwn(e)
+	if !t.fits(n, e, flags) && !insist {
 		t.nodes.retire(n)
 		return nil, "", errs.Stale
 	}
 	if n.open == nil && n.begin(e, o.Writes) {
 		n.oldPages.Store(true)
 	}
-	o.DropPages = n.oldPages.Load()
+	o.DropPages = n.oldPages.Load() || n.dropping.Load() > 0
 	o.Size = n.version.Size
 	n.open.count++
 	why := openfile.Following
 	switch {
-	case n.live:
+	case n.live, o.Writes && !n.passed && !n.isOlder(e):
 		err = t.enterLive(o, by, flags, fence) //nolint:contextcheck // the writer outlasts the request
 	case o.Writes: // it is opened by a descriptor in /proc
 		err = errs.E(errs.Busy, "", "", nil).WithHint("open it by its name to write it")
@@ -122,10 +114,32 @@ func (t *FS) enter(ctx context.Context, n *node, e *client.Entry, by *gofuse.Cal
 	return o, why, nil
 }
 
-// fits reports whether a node can be opened at the version of e. One that lookups do not find any
-// more cannot: two nodes would have two drafts. io is held.
-func (t *FS) fits(n *node, e *client.Entry, toWrite bool) bool {
-	return (n.open == nil || t.catchUp(n, e) && (n.live || !toWrite)) && t.nodes.of(n.inode) == n
+// orOwn returns e, or what this mount has committed or closed since that was asked for.
+func (t *FS) orOwn(e *client.Entry) *client.Entry {
+	own, ok := t.committed.Peek(e.Inode().Number)
+	if ok && own.Asked.After(e.Asked) && (own.Inode().Version > e.Inode().Version || own.Tag == e.Tag && e.Inode().Unclosed) {
+		return own
+	}
+	return e
+}
+
+// fits brings a node to the version of e, and reports whether it can be opened so. One that lookups do not
+// find any more cannot: two nodes would have two drafts. io is held.
+func (t *FS) fits(n *node, e *client.Entry, flags uint32) bool {
+	switch {
+	case n.open == nil:
+	case n.isBehind(e):
+		t.noteEdit(n, e)
+		return false
+	case flags&syscall.O_TRUNC != 0 && !n.live && !n.isOlder(e) && t.Files.Passthrough.Off() != openfile.SwitchedOff:
+		return false // the readers of a checkpoint keep it, whether it is cached or not
+	case kernel.Writes(flags) && n.passed:
+		t.reportIfPassed(n)
+		return false
+	case t.catchUp(n, e, "open") != gofuse.OK && (n.unsaved == nil || n.open.draft.Err() != nil):
+		return false
+	}
+	return t.nodes.of(n.inode) == n
 }
 
 // begin opens a node that nobody has open, and reports whether the kernel's pages may be of another
@@ -134,17 +148,19 @@ func (n *node) begin(e *client.Entry, toWrite bool) (otherPages bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.open, n.version, n.latest = &openInode{}, e, e
-	n.live = toWrite || time.Now().Before(n.wanted) || isTailed(e)
+	n.live = toWrite || !isWrittenOnce(e)
+	n.passed, n.reported = !n.live && time.Now().After(n.wanted), false
 	otherPages, n.paged = n.paged != e.Inode().Version, e.Inode().Version
 	return otherPages
 }
 
-func isTailed(e *client.Entry) bool {
-	return e.Inode().RangeLocked || e.Size < tailingSize && (e.Inode().Flocked || time.Since(e.MTime) < tailingAge)
-}
-
 func (t *FS) enterPinned(ctx context.Context, o *openFile) (why openfile.Reason, err error) {
 	n, pass := o.node, &t.Files.Passthrough
+	defer func() {
+		n.mu.Lock()
+		defer n.mu.Unlock()
+		n.passed = n.open.backing.IsSet()
+	}()
 	if o.File, err = t.OpenEntry(ctx, n.version); err != nil {
 		return "", err
 	}
@@ -155,6 +171,8 @@ func (t *FS) enterPinned(ctx context.Context, o *openFile) (why openfile.Reason,
 		return off, nil
 	case n.open.count > 1:
 		return openfile.OpenBefore, nil
+	case !n.passed: // a writer may be on its way
+		return openfile.Following, nil
 	}
 	d, why := pass.Descriptor(ctx, n.version, o.File, true)
 	if d == nil {
@@ -201,5 +219,5 @@ func (t *FS) leaveLocked(o *openFile) {
 	if n.paged != n.version.Inode().Version {
 		n.paged = 0
 	}
-	n.open, n.version, n.latest, n.live = nil, nil, nil, false
+	n.open, n.version, n.latest, n.live, n.passed = nil, nil, nil, false, false
 }

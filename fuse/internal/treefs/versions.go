@@ -1,48 +1,93 @@
 package treefs
 
 import (
+	"log/slog"
+
 	gofuse "github.com/hanwen/go-fuse/v2/fuse"
 
 	"millrace/client"
 	"millrace/fuse/internal/openfile"
 )
 
-// catchUp brings an open node to the version of e, and reports whether it could. io is held.
-func (t *FS) catchUp(n *node, e *client.Entry) bool {
-	d := n.open.draft
-	switch {
-	case d != nil && d.Err() != nil:
+const (
+	// minPinned is the size below which a file may be a log, a lock or a small database, however it was written.
+	minPinned = 1 << 20
+	// maxFlocked is the size below which flock(2) shows that a file is changed in place. HDF5 takes that lock on all that it writes.
+	maxFlocked = 64 << 20
+)
+
+// isWrittenOnce reports whether a file is taken for a part of a data set or a checkpoint.
+func isWrittenOnce(e *client.Entry) bool {
+	switch inode := e.Inode(); {
+	case inode.Edited, inode.Unclosed, inode.RangeLocked, inode.Flocked && e.Size < maxFlocked:
 		return false
-	case e.Inode().Version <= n.version.Inode().Version, d != nil && e.Inode().Version <= d.Entry().Inode().Version:
-		return true
-	case n.unsaved != nil:
-		return !d.rewrites && e.Inode().Continues(n.version.Inode()) && t.commitUnasked(n) == gofuse.OK
+	default: // holes wait to be filled
+		return inode.ReadOnly || inode.ObjectTag != "" || e.Size >= minPinned && inode.Bytes == e.Size
 	}
-	n.mu.Lock()
-	follows := n.follows(e)
-	n.mu.Unlock()
-	return follows && t.advance(n, e) == nil
 }
 
-// refresh brings an open node to the version of e, whatever has changed in it. The caller has the
-// kernel drop the old one's pages. io is held.
-func (t *FS) refresh(n *node, e *client.Entry, op string) gofuse.Status {
-	var err error
+// isEdit reports whether a version has come from an older one by changes in place, or is a log that has
+// started over. Anything else replaces the file.
+func isEdit(e, old *client.Entry) bool {
+	inode := e.Inode()
+	return inode.Edited || old.Size == 0 || inode.Content == old.Inode().Content || inode.Unclosed && (e.Size < minPinned || inode.Version > inode.Since)
+}
+
+// isOlder reports whether n is open at a version before that of e. The lock or io is held.
+func (n *node) isOlder(e *client.Entry) bool {
+	return n.version != nil && e.Inode().Version > n.version.Inode().Version
+}
+
+// isBehind reports whether n stays at a version that new opens are not to see. The lock or io is held.
+func (n *node) isBehind(e *client.Entry) bool {
+	return n.isOlder(e) && !n.live && (n.passed || !isEdit(e, n.version))
+}
+
+// next returns the version that an open node has heard of and is to move to; nil if there is none.
+func (n *node) next() *client.Entry {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if n.isOlder(n.latest) && !n.isBehind(n.latest) {
+		return n.latest
+	}
+	return nil
+}
+
+// hear enters an answer of the leader.
+func (n *node) hear(e *client.Entry) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.learn(e)
+}
+
+// follow moves an open node to the version that it has heard of. After a failure it stays where it is. io is held.
+func (t *FS) follow(n *node) {
+	if e, d := n.next(), n.open.draft; e != nil && (d == nil || !d.wasJustRefused()) {
+		t.catchUp(n, e, "read")
+	}
+}
+
+// catchUp brings an open node to the version of e or a later one. The leader merges its changes into that. io is held.
+func (t *FS) catchUp(n *node, e *client.Entry, op string) gofuse.Status {
 	switch d := n.open.draft; {
 	case d != nil && d.Err() != nil:
-		err = d.Err()
-	case e.Inode().Version <= n.version.Inode().Version:
-	case !n.live:
-		err = openfile.ErrOldVersion
+		return t.failed(op, n, d.Err())
+	case !n.isOlder(e):
+		return gofuse.OK
+	case n.passed:
+		return t.failed(op, n, openfile.ErrOldVersion)
+	case n.unsaved != nil && d.willReplace(e):
+		return gofuse.OK
 	case n.unsaved != nil:
-		return t.commit(n)
-	default:
-		err = t.advance(n, e)
+		if status := t.commit(n, byMount); status != gofuse.OK || !n.isOlder(e) {
+			return status
+		}
 	}
-	return t.failed(op, n, err)
+	defer t.dropPages(n)
+	return t.failed(op, n, t.advance(n, e))
 }
 
-// advance moves a live node, which has nothing unsaved, to a version. io is held.
+// advance makes a node live at a version. It has nothing unsaved, and io is held.
 func (t *FS) advance(n *node, e *client.Entry) error {
 	file, err := t.OpenEntry(t.writing, e)
 	if err != nil {
@@ -60,26 +105,33 @@ func (t *FS) advance(n *node, e *client.Entry) error {
 	n.open.file = file
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.version, n.unsaved = e, nil
+	n.version, n.unsaved, n.live = e, nil, true
 	n.learn(e)
 	return nil
 }
 
-// followAppends has a live node show the appends of others that the kernel was told of. io is held.
-func (t *FS) followAppends(n *node) {
-	if e := n.appended(); e != nil {
-		t.catchUp(n, e)
+// noteEdit is for an answer about the file of n, which may be nil.
+func (t *FS) noteEdit(n *node, e *client.Entry) {
+	if n == nil || !e.Inode().Edited {
+		return
+	}
+	n.mu.Lock()
+	older := n.isOlder(e)
+	if n.mu.Unlock(); older {
+		t.reportIfPassed(n)
 	}
 }
 
-// appended returns the version that the node is to go on to; nil if there is none.
-func (n *node) appended() *client.Entry {
+// reportIfPassed tells the operator of a node that misses an edit, once.
+func (t *FS) reportIfPassed(n *node) {
 	n.mu.Lock()
-	defer n.mu.Unlock()
-	if n.unsaved == nil && n.latest.Inode().Version > n.version.Inode().Version && n.follows(n.latest) {
-		return n.latest
+	first := n.passed && !n.reported
+	n.reported = n.reported || first
+	if n.mu.Unlock(); first {
+		t.Files.CountOutdated()
+		t.Log.Warn("a file is edited for the first time; programs that have it open by passthrough keep the old version",
+			slog.String("path", n.path()), slog.String("hint", "open it again, or mount with passthrough=off"))
 	}
-	return nil
 }
 
 // hasOldSize reports whether the kernel may have the size of another version. The caller then drops it.
@@ -94,8 +146,12 @@ func (n *node) hasOldSize() bool {
 // dropAttr has the kernel ask for a node's attributes, and by them find its pages outdated.
 func (t *FS) dropAttr(n *node) { t.Kernel.DropAttr(n.id) }
 
-// dropPages is kernel.Conn.DropPages for a caller that holds io, for which reads wait.
+// dropPages is kernel.Conn.DropPages in the background, since reads may wait for the caller.
 func (t *FS) dropPages(n *node) {
+	n.dropping.Add(1)
 	t.dropAttr(n)
-	t.Req.Workers.Go(func() { t.Kernel.DropPages(n.id) })
+	t.Req.Workers.Go(func() {
+		defer n.dropping.Add(-1)
+		t.Kernel.DropPages(n.id)
+	})
 }

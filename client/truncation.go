@@ -1,0 +1,172 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"time"
+
+	"millrace/api"
+	"millrace/internal/errs"
+	"millrace/internal/wait"
+)
+
+// The writer's side of pending truncations; see package cachemaster/tree.
+
+const (
+	// truncationTimeout bounds the wait for another mount's commit, which is asked about after each truncationPause.
+	truncationTimeout = 2 * time.Minute
+	truncationPause   = 50 * time.Millisecond
+)
+
+// rewrite is what the leader holds for a writer that has emptied its file.
+type rewrite struct {
+	pending *api.Truncation // nil after the next commit
+	kept    uint64          // the truncation whose old version may be kept; 0 for none
+}
+
+// rewriters are the writers that may have a pending truncation. It is safe for concurrent use.
+type rewriters struct {
+	awaited sync.Map // of each *Writer, the func() that has it committed
+}
+
+// ask has those of an inode committed, and reports whether there are any.
+func (r *rewriters) ask(inode uint64) (found bool) {
+	for key, value := range r.awaited.Range {
+		w, _ := key.(*Writer)
+		if awaited, _ := value.(func()); w.inode == inode {
+			awaited()
+			found = true
+		}
+	}
+	return found
+}
+
+// Empty is O_TRUNC for a writer of OpenWriter whose Entry is the newest version. The file keeps its bytes
+// until the next commit of any writer, and for good if this one ends before that. awaited, which must not
+// block, is called while another mount waits for that commit.
+//
+// While the cluster has members of earlier releases, it is Writer.Truncate.
+func (t *Trees) Empty(w *Writer, awaited func()) error {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.err != nil {
+		return w.err
+	}
+	e, ordered := w.Entry(), true
+	if e.Size > 0 && w.rewrite.pending == nil {
+		err := t.beginTruncation(w, awaited)
+		if ordered = err == nil; !ordered && !errors.Is(err, errs.Unsupported) {
+			return errs.WrapOnce(err, "truncate", w.path)
+		}
+	}
+	if err := w.reset(e); err != nil {
+		return err
+	}
+	if w.synced = 0; e.Size > 0 {
+		w.baseLength, w.depends = 0, ordered
+		w.resize(0)
+	}
+	return nil
+}
+
+func (t *Trees) beginTruncation(w *Writer, awaited func()) error {
+	t.rewriters.awaited.Store(w, awaited) // before the leader can ask for it
+	op := writerStep(api.TreeWriterStep_KIND_TRUNCATE, w.mount, w.inode, 0)
+	e, err := seen(t.Fenced(w.fence).change(w.life, op))
+	if err != nil {
+		t.rewriters.awaited.Delete(w)
+		return err
+	}
+	w.rewrite.pending = &api.Truncation{Id: e.Inode().Truncation, Session: op.GetStamp().GetSession()}
+	return nil
+}
+
+// Rewriting reports whether the writer has emptied a file that had bytes, and has not committed since; and
+// whether that is a pending truncation, which the leader knows of.
+func (w *Writer) Rewriting() (emptied, pending bool) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	pending = w.rewrite.pending != nil
+	return pending || w.changed && !w.depends && w.Entry() != nil && w.Entry().Size > 0, pending
+}
+
+// rewriteCommitted follows a commit.
+func (w *Writer) rewriteCommitted() {
+	if w.rewrite.pending == nil || w.how.Aside {
+		return
+	}
+	if w.how.Unasked {
+		w.finishRewrite() // a writer keeps one version at most
+		w.rewrite.kept = w.rewrite.pending.GetId()
+	}
+	w.rewrite.pending = nil
+	w.c.trees.rewriters.awaited.Delete(w)
+}
+
+// Finish says that a program has closed or synced all that a writer has committed.
+func (*Trees) Finish(w *Writer) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.synced = w.Size()
+	w.finishRewrite()
+}
+
+func (w *Writer) finishRewrite() {
+	if id := w.rewrite.kept; id != 0 && w.c.trees.tell(w.life, writerStep(api.TreeWriterStep_KIND_FINISH, w.mount, w.inode, id)) {
+		w.rewrite.kept = 0
+	}
+}
+
+// abandonRewrite tells the leader that no close will come. If that fails, it finds out when the session
+// ends or another writer waits.
+func (w *Writer) abandonRewrite(ctx context.Context) {
+	for _, id := range []uint64{w.rewrite.pending.GetId(), w.rewrite.kept} {
+		if id != 0 {
+			w.c.trees.rewriters.awaited.Delete(w)
+			w.c.trees.tell(context.WithoutCancel(ctx), writerStep(api.TreeWriterStep_KIND_ABANDON, w.mount, w.inode, id))
+		}
+	}
+	w.rewrite = rewrite{}
+}
+
+// tell makes a change that no program waits for, and reports whether it has.
+func (t *Trees) tell(ctx context.Context, op *api.TreeOp) bool {
+	ctx, cancel := context.WithTimeout(ctx, tellFor)
+	defer cancel()
+	_, err := t.change(ctx, op)
+	return err == nil
+}
+
+// answerAwaited has truncations committed, or given up if their writers have ended.
+func (t *Trees) answerAwaited(all []*api.AwaitedTruncation) {
+	for _, x := range all {
+		if !t.rewriters.ask(x.GetInode()) {
+			t.c.tasks.try(func(ctx context.Context) { // else after the next renewal
+				t.tell(ctx, writerStep(api.TreeWriterStep_KIND_ABANDON, x.GetVolume(), x.GetInode(), x.GetId()))
+			})
+		}
+	}
+}
+
+// AwaitTruncation returns the file of e when its pending truncations have taken effect, which takes about a
+// second, or have lapsed with the sessions of mounts that are dead.
+func (t *Trees) AwaitTruncation(ctx context.Context, e *Entry) (_ *Entry, err error) {
+	inode, until := e.Inode(), time.Now().Add(truncationTimeout)
+	for asked := uint64(0); err == nil && e.Inode().Truncation != 0; {
+		switch id := e.Inode().Truncation; {
+		case id > inode.Truncation && e.Inode().Version > inode.Version: // it was called after the caller's open
+			return e, nil
+		case time.Now().After(until):
+			return nil, errs.Errorf(errs.Busy, "another mount is rewriting the file, and has not committed it within %v", truncationTimeout).
+				WithHint("see the log of that mount")
+		case id > asked:
+			asked = id
+			e, err = seen(t.change(ctx, writerStep(api.TreeWriterStep_KIND_AWAIT, e.MountID, inode.Number, 0)))
+		default:
+			_ = wait.For(ctx, truncationPause) // the call tells
+			e, err = t.Stat(ctx, inode.Number)
+		}
+	}
+	return e, err
+}

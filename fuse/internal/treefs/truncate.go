@@ -1,0 +1,92 @@
+package treefs
+
+import (
+	"context"
+	"syscall"
+	"time"
+
+	gofuse "github.com/hanwen/go-fuse/v2/fuse"
+
+	"millrace/client"
+	"millrace/fuse/internal/openfile"
+)
+
+// empty is O_TRUNC of a node that has a draft, and is at the newest version. io is held.
+func (t *FS) empty(n *node) error {
+	d := n.open.draft
+	if err := t.Leader.Empty(d.Writer, func() { t.saveNow(n) }); err != nil {
+		return err
+	}
+	d.pace, d.incomplete, d.refused = pace{}, false, time.Time{}
+	n.edited(0, openfile.Nobody)
+	return nil
+}
+
+// awaitTruncation returns the file of e when no other mount has a pending truncation of it, unless this one has too.
+func (t *FS) awaitTruncation(ctx context.Context, e *client.Entry) (*client.Entry, error) {
+	if e.Inode().Truncation == 0 {
+		return e, nil
+	}
+	if n := t.nodes.of(e.Inode().Number); n != nil {
+		n.io.RLock()
+		own := n.unsaved != nil && n.open.draft.rewrites() && !n.isOlder(e)
+		if n.io.RUnlock(); own {
+			return e, nil
+		}
+	}
+	return t.Leader.AwaitTruncation(ctx, t.orOwn(e))
+}
+
+// resize sets the size, and commits at once, so that it erases nothing that others write later. After a
+// pending truncation ftruncate(2) need not: the file has no bytes of others.
+func (t *FS) resize(n *node, in *gofuse.SetAttrIn) (status gofuse.Status) {
+	fence, err := t.fence(in.Pid)
+	if err != nil {
+		return t.failed("truncate", n, err)
+	}
+	o := t.opened(in)
+	byName := o == nil || !o.Writes
+	if byName {
+		if o, _, status = t.open(t.Req.Life, n, &in.Caller, syscall.O_WRONLY); status != gofuse.OK {
+			return status
+		}
+		defer t.leave(o)
+	} else if status := t.refreshSize(n); status != gofuse.OK {
+		return status
+	}
+	n.io.Lock()
+	defer n.io.Unlock()
+	d := n.open.draft
+	d.Fence(fence)
+	rewrote := d.rewrites()
+	if size := int64(in.Size); size != d.Size() { // else it would make the draft replace what others write
+		if err := d.Truncate(size); err != nil {
+			return t.failed("truncate", n, err)
+		}
+	}
+	d.incomplete = false
+	if n.edited(0, in.LockOwner); byName { // no close follows
+		return t.commit(n, byClose)
+	}
+	if rewrote || d.Outgrown() || n.isRemoved() {
+		return gofuse.OK
+	}
+	if status := t.commit(n, byMount); d.Err() != nil {
+		return status
+	}
+	return gofuse.OK // a lack of space is for the next write to tell
+}
+
+// refreshSize moves an open node to the newest version.
+func (t *FS) refreshSize(n *node) gofuse.Status {
+	e, err := t.Leader.Stat(t.Req.Life, n.inode)
+	if err == nil {
+		e, err = t.awaitTruncation(t.Req.Life, e)
+	}
+	if err != nil {
+		return t.failed("truncate", n, err)
+	}
+	n.io.Lock()
+	defer n.io.Unlock()
+	return t.catchUp(n, e, "truncate")
+}
