@@ -39,7 +39,7 @@ define no-python
 endef
 
 # What ruff checks, from sdk/python.
-PYTHON_SOURCES := . ../../bench/python ../../bench/work/training.py ../../test/python ../../test/hadoop
+PYTHON_SOURCES := . ../../bench/python ../../bench/work/training.py ../../test/python ../../test/hadoop ../../test/e2e
 
 # The package as pip installs it, with its entry points, for those who have bin/python in
 # PYTHONPATH. It has no program: MILLRACE_BINARY names that.

@@ -12,5 +12,5 @@ $(TOOLS)/torch/created: etc/tools/torch.mk
 	$(conda-install)
 
 $(TOOLS)/torch/installed: $(TOOLS)/torch/created sdk/python/requirements-dev.txt
-	$(@D)/bin/python -m pip install -q --root-user-action ignore -c sdk/python/requirements-dev.txt torchdata==0.11.0 numpy pytest safetensors
+	$(@D)/bin/python -m pip install -q --root-user-action ignore -c sdk/python/requirements-dev.txt torchdata==0.11.0 numpy pytest safetensors h5py==3.16.0 lmdb==3.1.0
 	@touch $@

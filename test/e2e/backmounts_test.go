@@ -74,6 +74,8 @@ func TestMountsWriteBack(t *testing.T) {
 		"changes": filesChange, "attributes": attributesChange, "users": otherUsersWrite, "links": nativeLinks, "times": nativeTimes,
 		"cp": long(copiesTree("cp", `cp -a "$T/tree" .`)), "replaced-dir": long(nativeDirectoryIsReplaced), "replace": long(replacedUnderReaders),
 		"checkpoint": long(nativeDistributedCheckpoint), "git": long(nativeGit),
+		"one-file": long(descriptorsShareOneFile), "libraries": long(librariesShareFiles), "replaced-open-dir": replacedDirectoryHasNoLinks,
+		"rename-commits": renamesCommit, "rerun": long(truncationsAreOrdered), "hot": long(readersOutliveEdits),
 	} {
 		cases[name] = asNative(test)
 	}

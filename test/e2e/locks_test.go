@@ -146,19 +146,22 @@ func locksHandOver(a, b *site) {
 
 func lockingReaders(a, b *site) {
 	a.put("db", "old")
-	a.age("db")
 	rewrite := func(text string) {
 		f := a.open("db", os.O_RDWR, "")
 		a.ok(lockRange(f, unix.F_WRLCK, 0, 0))
 		a.write(f, text)
 		a.ok(errors.Join(lockRange(f, unix.F_UNLCK, 0, 0), f.Close()))
-		a.age("db")
 	}
 	early := b.open("db", os.O_RDONLY, "")
 	a.ok(errors.Join(lockRange(early, unix.F_RDLCK, 0, 0), lockRange(early, unix.F_UNLCK, 0, 0)))
 	b.reads(early, "old")
 	rewrite("new")
-	a.fails(lockRange(early, unix.F_RDLCK, 0, 0), unix.ESTALE)
+	if err := lockRange(early, unix.F_RDLCK, 0, 0); a.native {
+		b.reads(early, "new")
+		a.ok(errors.Join(err, lockRange(early, unix.F_UNLCK, 0, 0)))
+	} else {
+		a.fails(err, unix.ESTALE)
+	}
 	a.lists()
 	a.ok(tryLock(early, unix.LOCK_SH))
 
@@ -246,7 +249,9 @@ func opensBesideWriters(a, b *site) {
 	b.reads(reader, "old")
 	a.put("f", "newer")
 	b.ok(b.shows("f", "newer"))
-	if got, err := io.ReadAll(reader); err == nil && string(got) != "old" || err != nil && !errors.Is(err, unix.ESTALE) {
+	if a.native {
+		b.reads(reader, "newer")
+	} else if got, err := io.ReadAll(reader); err == nil && string(got) != "old" || err != nil && !errors.Is(err, unix.ESTALE) {
 		a.t.Errorf("the descriptor of the old version reads %q, %v", got, err)
 	}
 	a.ok(reader.Close())

@@ -48,6 +48,8 @@ func TestNative(t *testing.T) {
 		"renames": nativeRenames, "links": nativeLinks, "times": nativeTimes, "sparse": nativeHoles, "listing": nativeListing,
 		"locks": nativeLocks, "versions": nativeReadersKeepVersions, "tail": nativeReadersFollowAppends,
 		"passthrough": nativePassthrough, "ro": nativeReadOnlyMount, "checkpoint": long(nativeDistributedCheckpoint),
+		"one-file": descriptorsShareOneFile, "libraries": long(librariesShareFiles), "replaced-open-dir": replacedDirectoryHasNoLinks,
+		"rename-commits": renamesCommit, "rerun": truncationsAreOrdered, "hot": readersOutliveEdits, "unclosed": largeLogIsFollowed,
 		"merged": nativeWritersAreMerged, "moved": nativeDescriptorsOfMovedDirectories,
 		"replaced-dir": nativeDirectoryIsReplaced, "pipe": long(nativeRemovedPipeStaysOpen),
 		"commands": nativeCommands, "cache": nativeLoadAndPin, "s3": nativeS3, "python": nativePython,
@@ -166,12 +168,6 @@ func nativeLocks(s *site) {
 	s.ok(unix.Flock(int(next.Fd()), unix.LOCK_EX))
 }
 
-// age gives a file a time at which readers no longer follow it.
-func (s *site) age(name string) {
-	s.t.Helper()
-	s.ok(os.Chtimes(s.path(name), time.Time{}, time.Now().Add(-time.Hour)))
-}
-
 func nativeReadersKeepVersions(s *site) {
 	old, next := longText(), string(content("next", 3<<20))
 	for name, replace := range map[string]func(name string){
@@ -183,7 +179,6 @@ func nativeReadersKeepVersions(s *site) {
 		},
 	} {
 		s.ok(os.WriteFile(s.elsewhere(name), []byte(old), 0o644))
-		s.age(name)
 		reader := s.open(name, os.O_RDONLY, "")
 		replace(name)
 		s.has(name, next)
@@ -212,7 +207,6 @@ func nativeReadersFollowAppends(s *site) {
 func nativePassthrough(s *site) {
 	testenv.Require(s.t, testenv.Passthrough)
 	s.ok(os.WriteFile(s.elsewhere("f"), []byte(longText()), 0o644))
-	s.age("f")
 	mount := s.up.role("mount")
 	before := mount.opens("passthrough", "complete")
 	eventually(s.t, "the cached file is opened by passthrough", func() error {
@@ -226,6 +220,13 @@ func nativePassthrough(s *site) {
 	s.ok(s.open("f", os.O_WRONLY, "changed").Close())
 	s.has("f", "changed"+longText()[7:])
 	s.reads(reader, longText())
+	if n := mount.metric("millrace_fuse_passthrough_outdated_total"); n != 1 {
+		s.t.Errorf("%d files are counted as outdated", n)
+	}
+
+	later := s.open("f", os.O_RDONLY, "")
+	s.open("f", os.O_WRONLY, "CHANGED")
+	s.reads(later, "CHANGED"+longText()[7:])
 }
 
 func nativeReadOnlyMount(s *site) {

@@ -50,6 +50,7 @@ func (t *FS) enterLive(o *openFile, by *gofuse.Caller, flags uint32, fence uint6
 		}
 	}
 	if !o.Writes {
+		n.setReading(o, true)
 		return nil
 	}
 	if n.open.draft == nil {

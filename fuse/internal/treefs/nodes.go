@@ -153,7 +153,7 @@ func (n *node) show(e *client.Entry) view {
 	defer n.mu.Unlock()
 	e = n.learn(e)
 	content := e
-	if n.isBehind(e) || n.version != nil && n.version.Inode().Version > e.Inode().Version {
+	if n.isBehind(e) || n.isHeldBack(e) || n.version != nil && n.version.Inode().Version > e.Inode().Version {
 		content = n.version
 	}
 	v := view{Entry: *e, bytes: content.Inode().Bytes, atime: e.Attr.ATime, ctime: e.Attr.CTime}

@@ -11,12 +11,14 @@ import (
 	"millrace/fuse/internal/kernel"
 	"millrace/fuse/internal/openfile"
 	"millrace/internal/errs"
+	"millrace/internal/wait"
 )
 
 // openInode is a node of a tree while it is open. The node's io guards it.
 type openInode struct {
 	count   int
-	backing openfile.Backing // of a pinned node
+	readers map[*openFile]time.Time // of a live node, with the times of their opens; changed with its lock held too
+	backing openfile.Backing        // of a pinned node
 
 	file  openfile.File // of a live node, at its version
 	draft *draft        // nil unless somebody has it open for writing
@@ -80,7 +82,9 @@ func (t *FS) enter(ctx context.Context, n *node, e *client.Entry, by *gofuse.Cal
 			return nil, "", err
 		}
 	}
-	n.io.Lock()
+	if err := n.lockToOpen(ctx, e); err != nil {
+		return nil, "", err
+	}
 	defer n.io.Unlock()
 	e = t.orOwn(e)
 	if !t.fits(n, e, flags) && !insist {
@@ -112,6 +116,26 @@ func (t *FS) enter(ctx context.Context, n *node, e *client.Entry, by *gofuse.Cal
 		t.dropAttr(n)
 	}
 	return o, why, nil
+}
+
+// lockToOpen takes io when no reader keeps the node from the version of e.
+func (n *node) lockToOpen(ctx context.Context, e *client.Entry) error {
+	for n.io.Lock(); n.isHeldBack(e); n.io.Lock() {
+		n.io.Unlock()
+		if err := wait.For(ctx, gracePause); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// setReading enters whether a descriptor is among the readers. io is held.
+func (n *node) setReading(o *openFile, reading bool) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if delete(n.open.readers, o); reading {
+		n.open.readers[o] = time.Now()
+	}
 }
 
 // orOwn returns e, or what this mount has committed or closed since that was asked for.
@@ -147,7 +171,7 @@ func (t *FS) fits(n *node, e *client.Entry, flags uint32) bool {
 func (n *node) begin(e *client.Entry, toWrite bool) (otherPages bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.open, n.version, n.latest = &openInode{}, e, e
+	n.open, n.version, n.latest = &openInode{readers: map[*openFile]time.Time{}}, e, e
 	n.live = toWrite || !isWrittenOnce(e)
 	n.passed, n.reported = !n.live && time.Now().After(n.wanted), false
 	otherPages, n.paged = n.paged != e.Inode().Version, e.Inode().Version
@@ -204,6 +228,7 @@ func (t *FS) leave(o *openFile) {
 func (t *FS) leaveLocked(o *openFile) {
 	n := o.node
 	open := n.open
+	n.setReading(o, false)
 	if open.count--; o.Writes && open.draft != nil {
 		t.leaveDraft(n)
 	}

@@ -2,6 +2,7 @@ package treefs
 
 import (
 	"log/slog"
+	"time"
 
 	gofuse "github.com/hanwen/go-fuse/v2/fuse"
 
@@ -14,6 +15,10 @@ const (
 	minPinned = 1 << 20
 	// maxFlocked is the size below which flock(2) shows that a file is changed in place. HDF5 takes that lock on all that it writes.
 	maxFlocked = 64 << 20
+	// readerGrace is for how long after its open a reader keeps a live node from another host's replacement. So who
+	// opens, reads and closes gets one version. Newer opens wait, and check after each gracePause.
+	readerGrace = 3 * time.Second
+	gracePause  = 2 * time.Millisecond
 )
 
 // isWrittenOnce reports whether a file is taken for a part of a data set or a checkpoint.
@@ -43,11 +48,23 @@ func (n *node) isBehind(e *client.Entry) bool {
 	return n.isOlder(e) && !n.live && (n.passed || !isEdit(e, n.version))
 }
 
+// isHeldBack reports whether a reader's grace keeps n from the version of e. The lock or io is held.
+func (n *node) isHeldBack(e *client.Entry) bool {
+	if n.live && n.unsaved == nil && n.isOlder(e) && !isEdit(e, n.version) {
+		for _, opened := range n.open.readers {
+			if time.Since(opened) < readerGrace {
+				return true
+			}
+		}
+	}
+	return false
+}
+
 // next returns the version that an open node has heard of and is to move to; nil if there is none.
 func (n *node) next() *client.Entry {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if n.isOlder(n.latest) && !n.isBehind(n.latest) {
+	if n.isOlder(n.latest) && !n.isBehind(n.latest) && !n.isHeldBack(n.latest) {
 		return n.latest
 	}
 	return nil
