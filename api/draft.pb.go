@@ -330,10 +330,11 @@ type DraftCommit struct {
 	Upload     *ClientUpload `protobuf:"bytes,11,opt,name=upload,proto3" json:"upload,omitempty"`        // as in TreeCommit
 	Retain     bool          `protobuf:"varint,12,opt,name=retain,proto3" json:"retain,omitempty"`       // the draft is to stay if there is no space for the commit
 	// As in TreeCommit:
-	Sequel        bool        `protobuf:"varint,13,opt,name=sequel,proto3" json:"sequel,omitempty"`
+	Edit          bool        `protobuf:"varint,13,opt,name=edit,proto3" json:"edit,omitempty"`
 	Unclosed      bool        `protobuf:"varint,14,opt,name=unclosed,proto3" json:"unclosed,omitempty"`
 	Truncation    *Truncation `protobuf:"bytes,15,opt,name=truncation,proto3" json:"truncation,omitempty"`
 	Aside         bool        `protobuf:"varint,16,opt,name=aside,proto3" json:"aside,omitempty"`
+	Log           bool        `protobuf:"varint,17,opt,name=log,proto3" json:"log,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -452,9 +453,9 @@ func (x *DraftCommit) GetRetain() bool {
 	return false
 }
 
-func (x *DraftCommit) GetSequel() bool {
+func (x *DraftCommit) GetEdit() bool {
 	if x != nil {
-		return x.Sequel
+		return x.Edit
 	}
 	return false
 }
@@ -476,6 +477,13 @@ func (x *DraftCommit) GetTruncation() *Truncation {
 func (x *DraftCommit) GetAside() bool {
 	if x != nil {
 		return x.Aside
+	}
+	return false
+}
+
+func (x *DraftCommit) GetLog() bool {
+	if x != nil {
+		return x.Log
 	}
 	return false
 }
@@ -732,7 +740,7 @@ const file_draft_proto_rawDesc = "" +
 	"\x04user\x18\x16 \x01(\tR\x04user\x1a:\n" +
 	"\fHeadersEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01\"\x83\x04\n" +
+	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01\"\x91\x04\n" +
 	"\vDraftCommit\x12\x19\n" +
 	"\buntil_ms\x18\x01 \x01(\x03R\auntilMs\x12\x16\n" +
 	"\x06strict\x18\x02 \x01(\bR\x06strict\x12+\n" +
@@ -748,13 +756,14 @@ const file_draft_proto_rawDesc = "" +
 	"\texclusive\x18\n" +
 	" \x01(\bR\texclusive\x121\n" +
 	"\x06upload\x18\v \x01(\v2\x19.millrace.v1.ClientUploadR\x06upload\x12\x16\n" +
-	"\x06retain\x18\f \x01(\bR\x06retain\x12\x16\n" +
-	"\x06sequel\x18\r \x01(\bR\x06sequel\x12\x1a\n" +
+	"\x06retain\x18\f \x01(\bR\x06retain\x12\x12\n" +
+	"\x04edit\x18\r \x01(\bR\x04edit\x12\x1a\n" +
 	"\bunclosed\x18\x0e \x01(\bR\bunclosed\x127\n" +
 	"\n" +
 	"truncation\x18\x0f \x01(\v2\x17.millrace.v1.TruncationR\n" +
 	"truncation\x12\x14\n" +
-	"\x05aside\x18\x10 \x01(\bR\x05aside\"\xc2\x02\n" +
+	"\x05aside\x18\x10 \x01(\bR\x05aside\x12\x10\n" +
+	"\x03log\x18\x11 \x01(\bR\x03log\"\xc2\x02\n" +
 	"\n" +
 	"DraftReply\x12\x15\n" +
 	"\x06now_ms\x18\x01 \x01(\x03R\x05nowMs\x12\x18\n" +

@@ -958,9 +958,9 @@ func (x *RenewRequest) GetDisk() *DiskReport {
 }
 
 type RenewReply struct {
-	state   protoimpl.MessageState `protogen:"open.v1"`
-	Expired bool                   `protobuf:"varint,1,opt,name=expired,proto3" json:"expired,omitempty"`
-	Awaited []*AwaitedTruncation   `protobuf:"bytes,7,rep,name=awaited,proto3" json:"awaited,omitempty"`
+	state       protoimpl.MessageState `protogen:"open.v1"`
+	Expired     bool                   `protobuf:"varint,1,opt,name=expired,proto3" json:"expired,omitempty"`
+	Truncations []*PendingTruncation   `protobuf:"bytes,7,rep,name=truncations,proto3" json:"truncations,omitempty"`
 	// The others are for workers.
 	Tombstones    []uint64 `protobuf:"varint,2,rep,packed,name=tombstones,proto3" json:"tombstones,omitempty"` // replicas that it is to delete
 	Silent        []string `protobuf:"bytes,3,rep,name=silent,proto3" json:"silent,omitempty"`                 // workers that it is not to wait for
@@ -1008,9 +1008,9 @@ func (x *RenewReply) GetExpired() bool {
 	return false
 }
 
-func (x *RenewReply) GetAwaited() []*AwaitedTruncation {
+func (x *RenewReply) GetTruncations() []*PendingTruncation {
 	if x != nil {
-		return x.Awaited
+		return x.Truncations
 	}
 	return nil
 }
@@ -1050,30 +1050,31 @@ func (x *RenewReply) GetFreeing() bool {
 	return false
 }
 
-// AwaitedTruncation is a pending truncation of the session for which another writer waits.
-type AwaitedTruncation struct {
+// PendingTruncation is one of the session.
+type PendingTruncation struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Volume        uint64                 `protobuf:"varint,1,opt,name=volume,proto3" json:"volume,omitempty"`
 	Inode         uint64                 `protobuf:"varint,2,opt,name=inode,proto3" json:"inode,omitempty"`
 	Id            uint64                 `protobuf:"varint,3,opt,name=id,proto3" json:"id,omitempty"`
+	Awaited       bool                   `protobuf:"varint,4,opt,name=awaited,proto3" json:"awaited,omitempty"` // by another writer
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *AwaitedTruncation) Reset() {
-	*x = AwaitedTruncation{}
+func (x *PendingTruncation) Reset() {
+	*x = PendingTruncation{}
 	mi := &file_tree_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *AwaitedTruncation) String() string {
+func (x *PendingTruncation) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*AwaitedTruncation) ProtoMessage() {}
+func (*PendingTruncation) ProtoMessage() {}
 
-func (x *AwaitedTruncation) ProtoReflect() protoreflect.Message {
+func (x *PendingTruncation) ProtoReflect() protoreflect.Message {
 	mi := &file_tree_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
@@ -1085,30 +1086,37 @@ func (x *AwaitedTruncation) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use AwaitedTruncation.ProtoReflect.Descriptor instead.
-func (*AwaitedTruncation) Descriptor() ([]byte, []int) {
+// Deprecated: Use PendingTruncation.ProtoReflect.Descriptor instead.
+func (*PendingTruncation) Descriptor() ([]byte, []int) {
 	return file_tree_proto_rawDescGZIP(), []int{18}
 }
 
-func (x *AwaitedTruncation) GetVolume() uint64 {
+func (x *PendingTruncation) GetVolume() uint64 {
 	if x != nil {
 		return x.Volume
 	}
 	return 0
 }
 
-func (x *AwaitedTruncation) GetInode() uint64 {
+func (x *PendingTruncation) GetInode() uint64 {
 	if x != nil {
 		return x.Inode
 	}
 	return 0
 }
 
-func (x *AwaitedTruncation) GetId() uint64 {
+func (x *PendingTruncation) GetId() uint64 {
 	if x != nil {
 		return x.Id
 	}
 	return 0
+}
+
+func (x *PendingTruncation) GetAwaited() bool {
+	if x != nil {
+		return x.Awaited
+	}
+	return false
 }
 
 type ReleaseRequest struct {
@@ -1700,22 +1708,23 @@ const file_tree_proto_rawDesc = "" +
 	"\fRenewRequest\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x12\n" +
 	"\x04open\x18\x02 \x03(\x04R\x04open\x12+\n" +
-	"\x04disk\x18\x03 \x01(\v2\x17.millrace.v1.DiskReportR\x04disk\"\xe8\x01\n" +
+	"\x04disk\x18\x03 \x01(\v2\x17.millrace.v1.DiskReportR\x04disk\"\xf0\x01\n" +
 	"\n" +
 	"RenewReply\x12\x18\n" +
-	"\aexpired\x18\x01 \x01(\bR\aexpired\x128\n" +
-	"\aawaited\x18\a \x03(\v2\x1e.millrace.v1.AwaitedTruncationR\aawaited\x12\x1e\n" +
+	"\aexpired\x18\x01 \x01(\bR\aexpired\x12@\n" +
+	"\vtruncations\x18\a \x03(\v2\x1e.millrace.v1.PendingTruncationR\vtruncations\x12\x1e\n" +
 	"\n" +
 	"tombstones\x18\x02 \x03(\x04R\n" +
 	"tombstones\x12\x16\n" +
 	"\x06silent\x18\x03 \x03(\tR\x06silent\x12\x16\n" +
 	"\x06layout\x18\x04 \x01(\x06R\x06layout\x12\x1c\n" +
 	"\tuploading\x18\x05 \x03(\x04R\tuploading\x12\x18\n" +
-	"\afreeing\x18\x06 \x01(\bR\afreeing\"Q\n" +
-	"\x11AwaitedTruncation\x12\x16\n" +
+	"\afreeing\x18\x06 \x01(\bR\afreeing\"k\n" +
+	"\x11PendingTruncation\x12\x16\n" +
 	"\x06volume\x18\x01 \x01(\x04R\x06volume\x12\x14\n" +
 	"\x05inode\x18\x02 \x01(\x04R\x05inode\x12\x0e\n" +
-	"\x02id\x18\x03 \x01(\x04R\x02id\"*\n" +
+	"\x02id\x18\x03 \x01(\x04R\x02id\x12\x18\n" +
+	"\aawaited\x18\x04 \x01(\bR\aawaited\"*\n" +
 	"\x0eReleaseRequest\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\"\x0e\n" +
 	"\fReleaseReply\"r\n" +
@@ -1814,7 +1823,7 @@ var file_tree_proto_goTypes = []any{
 	(*AcquireReply)(nil),          // 15: millrace.v1.AcquireReply
 	(*RenewRequest)(nil),          // 16: millrace.v1.RenewRequest
 	(*RenewReply)(nil),            // 17: millrace.v1.RenewReply
-	(*AwaitedTruncation)(nil),     // 18: millrace.v1.AwaitedTruncation
+	(*PendingTruncation)(nil),     // 18: millrace.v1.PendingTruncation
 	(*ReleaseRequest)(nil),        // 19: millrace.v1.ReleaseRequest
 	(*ReleaseReply)(nil),          // 20: millrace.v1.ReleaseReply
 	(*ChangeSegmentsRequest)(nil), // 21: millrace.v1.ChangeSegmentsRequest
@@ -1844,7 +1853,7 @@ var file_tree_proto_depIdxs = []int32{
 	11, // 6: millrace.v1.ListKeptReply.kept:type_name -> millrace.v1.KeptVersion
 	29, // 7: millrace.v1.KeptVersion.entry:type_name -> millrace.v1.Entry
 	31, // 8: millrace.v1.RenewRequest.disk:type_name -> millrace.v1.DiskReport
-	18, // 9: millrace.v1.RenewReply.awaited:type_name -> millrace.v1.AwaitedTruncation
+	18, // 9: millrace.v1.RenewReply.truncations:type_name -> millrace.v1.PendingTruncation
 	32, // 10: millrace.v1.ChangeSegmentsRequest.op:type_name -> millrace.v1.TreeOp
 	33, // 11: millrace.v1.ChangeSegmentsReply.allocated:type_name -> millrace.v1.SegmentPlaces
 	32, // 12: millrace.v1.TreeCommitRequest.op:type_name -> millrace.v1.TreeOp

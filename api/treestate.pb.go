@@ -86,6 +86,7 @@ const (
 	TreeWriterStep_KIND_ABANDON     TreeWriterStep_Kind = 3 // the truncation lapses, and the version that it has displaced can be recovered
 	TreeWriterStep_KIND_FINISH      TreeWriterStep_Kind = 4 // that version is not needed
 	TreeWriterStep_KIND_CLOSE       TreeWriterStep_Kind = 5 // ends TreeInode.unclosed
+	TreeWriterStep_KIND_LAPSE       TreeWriterStep_Kind = 6 // the truncation lapses, if it is still pending
 )
 
 // Enum value maps for TreeWriterStep_Kind.
@@ -97,6 +98,7 @@ var (
 		3: "KIND_ABANDON",
 		4: "KIND_FINISH",
 		5: "KIND_CLOSE",
+		6: "KIND_LAPSE",
 	}
 	TreeWriterStep_Kind_value = map[string]int32{
 		"KIND_UNSPECIFIED": 0,
@@ -105,6 +107,7 @@ var (
 		"KIND_ABANDON":     3,
 		"KIND_FINISH":      4,
 		"KIND_CLOSE":       5,
+		"KIND_LAPSE":       6,
 	}
 )
 
@@ -1211,9 +1214,10 @@ type TreeCommit struct {
 	Repeated    bool                   `protobuf:"varint,12,opt,name=repeated,proto3" json:"repeated,omitempty"`                                                                        // an earlier run of the worker may have committed the draft
 	Synced      []*TreeSynced          `protobuf:"bytes,13,rep,name=synced,proto3" json:"synced,omitempty"`                                                                             // of its segments
 	Upload      *ClientUpload          `protobuf:"bytes,17,opt,name=upload,proto3" json:"upload,omitempty"`                                                                             // of a native file that is replaced; needs the feature upload-etags
-	Sequel      bool                   `protobuf:"varint,18,opt,name=sequel,proto3" json:"sequel,omitempty"`                                                                            // its writer has made all of base_tag, and has changed nothing that it had synced
+	Edit        bool                   `protobuf:"varint,18,opt,name=edit,proto3" json:"edit,omitempty"`                                                                                // its writer has not made all of base_tag, or has changed what it had synced
 	// These need the feature pending-truncations.
 	Unclosed   bool        `protobuf:"varint,19,opt,name=unclosed,proto3" json:"unclosed,omitempty"`              // as in TreeInode
+	Log        bool        `protobuf:"varint,23,opt,name=log,proto3" json:"log,omitempty"`                        // likewise
 	Truncation *Truncation `protobuf:"bytes,20,opt,name=truncation,proto3" json:"truncation,omitempty"`           // that came before these changes
 	KeepOld    bool        `protobuf:"varint,21,opt,name=keep_old,json=keepOld,proto3" json:"keep_old,omitempty"` // if that takes effect now, the old version becomes a TreeKept
 	Aside      bool        `protobuf:"varint,22,opt,name=aside,proto3" json:"aside,omitempty"`                    // the file stays as it is, and what was written after that truncation becomes a TreeKept
@@ -1356,9 +1360,9 @@ func (x *TreeCommit) GetUpload() *ClientUpload {
 	return nil
 }
 
-func (x *TreeCommit) GetSequel() bool {
+func (x *TreeCommit) GetEdit() bool {
 	if x != nil {
-		return x.Sequel
+		return x.Edit
 	}
 	return false
 }
@@ -1366,6 +1370,13 @@ func (x *TreeCommit) GetSequel() bool {
 func (x *TreeCommit) GetUnclosed() bool {
 	if x != nil {
 		return x.Unclosed
+	}
+	return false
+}
+
+func (x *TreeCommit) GetLog() bool {
+	if x != nil {
+		return x.Log
 	}
 	return false
 }
@@ -2701,6 +2712,7 @@ type TreeInode struct {
 	RangeLocked bool          `protobuf:"varint,23,opt,name=range_locked,json=rangeLocked,proto3" json:"range_locked,omitempty"`
 	Edited      bool          `protobuf:"varint,38,opt,name=edited,proto3" json:"edited,omitempty"`          // it was changed after it had been written once, and was not emptied since
 	Unclosed    bool          `protobuf:"varint,39,opt,name=unclosed,proto3" json:"unclosed,omitempty"`      // it is not edited, and its writer still has it open
+	Log         bool          `protobuf:"varint,41,opt,name=log,proto3" json:"log,omitempty"`                // it is unclosed, grows as a log does, and has replaced a large version
 	Truncations []*Truncation `protobuf:"bytes,40,rep,name=truncations,proto3" json:"truncations,omitempty"` // that are pending, the oldest first
 	// Under write-back:
 	Unset     uint32 `protobuf:"varint,24,opt,name=unset,proto3" json:"unset,omitempty"`                         // as in Inode
@@ -2953,6 +2965,13 @@ func (x *TreeInode) GetEdited() bool {
 func (x *TreeInode) GetUnclosed() bool {
 	if x != nil {
 		return x.Unclosed
+	}
+	return false
+}
+
+func (x *TreeInode) GetLog() bool {
+	if x != nil {
+		return x.Log
 	}
 	return false
 }
@@ -5435,7 +5454,7 @@ const file_treestate_proto_rawDesc = "" +
 	"\x0exattrs_missing\x18\x04 \x01(\bR\rxattrsMissing\x12%\n" +
 	"\x0exattrs_present\x18\x05 \x01(\bR\rxattrsPresent\x12%\n" +
 	"\x02at\x18\x06 \x01(\v2\x15.millrace.v1.TreeNameR\x02at\x12\x16\n" +
-	"\x06closed\x18\a \x01(\bR\x06closed\"\xdf\x06\n" +
+	"\x06closed\x18\a \x01(\bR\x06closed\"\xed\x06\n" +
 	"\n" +
 	"TreeCommit\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12%\n" +
@@ -5453,9 +5472,10 @@ const file_treestate_proto_rawDesc = "" +
 	"\x05draft\x18\v \x01(\x06R\x05draft\x12\x1a\n" +
 	"\brepeated\x18\f \x01(\bR\brepeated\x12/\n" +
 	"\x06synced\x18\r \x03(\v2\x17.millrace.v1.TreeSyncedR\x06synced\x121\n" +
-	"\x06upload\x18\x11 \x01(\v2\x19.millrace.v1.ClientUploadR\x06upload\x12\x16\n" +
-	"\x06sequel\x18\x12 \x01(\bR\x06sequel\x12\x1a\n" +
-	"\bunclosed\x18\x13 \x01(\bR\bunclosed\x127\n" +
+	"\x06upload\x18\x11 \x01(\v2\x19.millrace.v1.ClientUploadR\x06upload\x12\x12\n" +
+	"\x04edit\x18\x12 \x01(\bR\x04edit\x12\x1a\n" +
+	"\bunclosed\x18\x13 \x01(\bR\bunclosed\x12\x10\n" +
+	"\x03log\x18\x17 \x01(\bR\x03log\x127\n" +
 	"\n" +
 	"truncation\x18\x14 \x01(\v2\x17.millrace.v1.TruncationR\n" +
 	"truncation\x12\x19\n" +
@@ -5468,13 +5488,13 @@ const file_treestate_proto_rawDesc = "" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01B\x06\n" +
 	"\x04_cutB\x0e\n" +
-	"\f_append_from\"\xf0\x01\n" +
+	"\f_append_from\"\x81\x02\n" +
 	"\x0eTreeWriterStep\x124\n" +
 	"\x04kind\x18\x01 \x01(\x0e2 .millrace.v1.TreeWriterStep.KindR\x04kind\x12\x14\n" +
 	"\x05inode\x18\x02 \x01(\x04R\x05inode\x12\x1e\n" +
 	"\n" +
 	"truncation\x18\x03 \x01(\x04R\n" +
-	"truncation\"r\n" +
+	"truncation\"\x82\x01\n" +
 	"\x04Kind\x12\x14\n" +
 	"\x10KIND_UNSPECIFIED\x10\x00\x12\x11\n" +
 	"\rKIND_TRUNCATE\x10\x01\x12\x0e\n" +
@@ -5483,7 +5503,9 @@ const file_treestate_proto_rawDesc = "" +
 	"\fKIND_ABANDON\x10\x03\x12\x0f\n" +
 	"\vKIND_FINISH\x10\x04\x12\x0e\n" +
 	"\n" +
-	"KIND_CLOSE\x10\x05\"\xa0\x01\n" +
+	"KIND_CLOSE\x10\x05\x12\x0e\n" +
+	"\n" +
+	"KIND_LAPSE\x10\x06\"\xa0\x01\n" +
 	"\bTreeKept\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12,\n" +
 	"\x05inode\x18\x02 \x01(\v2\x16.millrace.v1.TreeInodeR\x05inode\x12\x19\n" +
@@ -5583,7 +5605,7 @@ const file_treestate_proto_rawDesc = "" +
 	"\boutdated\x18\t \x01(\bR\boutdated\x12\"\n" +
 	"\rneeds_copy_up\x18\n" +
 	" \x01(\bR\vneedsCopyUp\x12\x1a\n" +
-	"\battempts\x18\v \x03(\x04R\battempts\"\x9c\b\n" +
+	"\battempts\x18\v \x03(\x04R\battempts\"\xae\b\n" +
 	"\tTreeInode\x12\x16\n" +
 	"\x06volume\x18\x01 \x01(\x04R\x06volume\x12\x12\n" +
 	"\x04mode\x18\x02 \x01(\rR\x04mode\x12\x10\n" +
@@ -5617,7 +5639,8 @@ const file_treestate_proto_rawDesc = "" +
 	"\aflocked\x18\x16 \x01(\bR\aflocked\x12!\n" +
 	"\frange_locked\x18\x17 \x01(\bR\vrangeLocked\x12\x16\n" +
 	"\x06edited\x18& \x01(\bR\x06edited\x12\x1a\n" +
-	"\bunclosed\x18' \x01(\bR\bunclosed\x129\n" +
+	"\bunclosed\x18' \x01(\bR\bunclosed\x12\x10\n" +
+	"\x03log\x18) \x01(\bR\x03log\x129\n" +
 	"\vtruncations\x18( \x03(\v2\x17.millrace.v1.TruncationR\vtruncations\x12\x14\n" +
 	"\x05unset\x18\x18 \x01(\rR\x05unset\x12\x14\n" +
 	"\x05plain\x18\x19 \x01(\bR\x05plain\x12\x10\n" +

@@ -55,10 +55,9 @@ func (c *Client) RecoveryFiles(ctx context.Context) ([]RecoveryFile, error) {
 	}
 	kept, err := c.trees.keptFiles(within)
 	_ = g.Wait() // none fails
-	found, failures = append(found, kept), append(failures, err)
-	all := append([]RecoveryFile{}, slices.Concat(found...)...)
+	all := append([]RecoveryFile{}, append(slices.Concat(found...), kept...)...)
 	slices.SortFunc(all, func(a, b RecoveryFile) int { return cmp.Or(a.Since.Compare(b.Since), cmp.Compare(a.ID, b.ID)) })
-	return all, errors.Join(failures...)
+	return all, errors.Join(errors.Join(failures...), err)
 }
 
 func (c *Client) recoveryFilesOf(ctx context.Context, worker block.WorkerID) (files []RecoveryFile, _ error) {

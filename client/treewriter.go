@@ -60,8 +60,8 @@ type CommitOptions struct {
 	// Unasked is as in Writer.Save. The version that a pending truncation displaces is then kept until
 	// Finish. If the writer ends before that, it is among the Client.RecoveryFiles.
 	Unasked bool
-	// Unclosed sets Inode.Unclosed, until a commit without it or MarkClosed.
-	Unclosed bool
+	// Unclosed and Log set those of the Inode, until a commit without them or MarkClosed.
+	Unclosed, Log bool
 	// Aside leaves the file as it is. What was written after a pending truncation becomes one of the
 	// Client.RecoveryFiles, and the writer ends.
 	Aside bool

@@ -30,16 +30,14 @@ type rewriters struct {
 	awaited sync.Map // of each *Writer, the func() that has it committed
 }
 
-// ask has those of an inode committed, and reports whether there are any.
-func (r *rewriters) ask(inode uint64) (found bool) {
+func (r *rewriters) byInode() map[uint64][]func() {
+	all := make(map[uint64][]func())
 	for key, value := range r.awaited.Range {
 		w, _ := key.(*Writer)
-		if awaited, _ := value.(func()); w.inode == inode {
-			awaited()
-			found = true
-		}
+		awaited, _ := value.(func())
+		all[w.inode] = append(all[w.inode], awaited)
 	}
-	return found
+	return all
 }
 
 // Empty is O_TRUNC for a writer of OpenWriter whose Entry is the newest version. The file keeps its bytes
@@ -118,8 +116,8 @@ func (w *Writer) finishRewrite() {
 	}
 }
 
-// abandonRewrite tells the leader that no close will come. If that fails, it finds out when the session
-// ends or another writer waits.
+// abandonRewrite tells the leader that no close will come. If that fails, a truncation lapses after the
+// next renewal, and a kept version can be recovered when the session ends.
 func (w *Writer) abandonRewrite(ctx context.Context) {
 	for _, id := range []uint64{w.rewrite.pending.GetId(), w.rewrite.kept} {
 		if id != 0 {
@@ -138,13 +136,18 @@ func (t *Trees) tell(ctx context.Context, op *api.TreeOp) bool {
 	return err == nil
 }
 
-// answerAwaited has truncations committed, or given up if their writers have ended.
-func (t *Trees) answerAwaited(all []*api.AwaitedTruncation) {
+// reviewTruncations has those of the session committed that are awaited, and those lapse whose writers have ended.
+func (t *Trees) reviewTruncations(all []*api.PendingTruncation) {
+	writers := t.rewriters.byInode()
 	for _, x := range all {
-		if !t.rewriters.ask(x.GetInode()) {
+		if len(writers[x.GetInode()]) == 0 {
 			t.c.tasks.try(func(ctx context.Context) { // else after the next renewal
-				t.tell(ctx, writerStep(api.TreeWriterStep_KIND_ABANDON, x.GetVolume(), x.GetInode(), x.GetId()))
+				t.tell(ctx, writerStep(api.TreeWriterStep_KIND_LAPSE, x.GetVolume(), x.GetInode(), x.GetId()))
 			})
+		} else if x.GetAwaited() {
+			for _, awaited := range writers[x.GetInode()] {
+				awaited()
+			}
 		}
 	}
 }

@@ -54,7 +54,7 @@ type Writer struct {
 	nameless   bool
 	how        CommitOptions // of the commit that is under way
 	rewrite    rewrite
-	sequel     bool       // as in TreeCommit
+	sequel     bool       // it has made all of the file, and has changed nothing that it had synced
 	synced     int64      // the size at the last commit that a program has asked for
 	refused    bool       // a commit of the draft has found no space
 	fence      uint64     // of the next commit
@@ -133,10 +133,10 @@ func (w *Writer) writeAt(p []byte, off int64) (int, error) {
 	w.sequel = w.Size() == 0 || w.sequel && off >= w.synced
 	for rest := p; len(rest) > 0; {
 		if err := w.prepareChunk(off, len(rest)); err != nil {
-			if err = w.fail(err); w.err != nil {
-				return 0, err
+			if !w.outlasts(err) {
+				return 0, w.end(err)
 			}
-			return len(p) - len(rest), err
+			return len(p) - len(rest), w.fail(err)
 		}
 		k, at := w.filling, int(off-w.filling.off)
 		n := copy(k.data[at:cap(k.data)], rest)

@@ -105,8 +105,8 @@ func (w *Writer) commit(pieces []int64) error {
 	d, r := w.request(api.DraftOp_DRAFT_OP_COMMIT)
 	r.Offset, r.Commit = last.off, &api.DraftCommit{
 		Strict: w.depends, Attr: wire.FromChange(w.attr), Pieces: pieces, Fence: w.fence, Upload: w.o.S3Upload.message(),
-		Subscriber: w.c.invalidations.subscriber, Retain: w.isOfMount(), Sequel: w.sequel, Truncation: w.rewrite.pending,
-		Open: w.how.Unasked, Unclosed: w.how.Unclosed, Aside: w.how.Aside,
+		Subscriber: w.c.invalidations.subscriber, Retain: w.isOfMount(), Edit: !w.sequel, Truncation: w.rewrite.pending,
+		Open: w.how.Unasked, Unclosed: w.how.Unclosed, Log: w.how.Log, Aside: w.how.Aside,
 	}
 	if w.o.Exclusive || w.o.IfVersion != "" {
 		r.Tag, r.Commit.Strict, r.Commit.Exclusive = []byte(w.wantedTag()), true, w.provisional

@@ -34,19 +34,23 @@ func (c *change) commit(op *api.TreeCommit) (Inode, error) {
 	case op.GetAside():
 		return n, c.putAside(n, op)
 	}
-	if err := c.orderTruncations(n, op); err != nil {
-		return n, err
-	}
-	switch {
+	return n, c.commitAdmitted(n, op)
+}
+
+// commitAdmitted makes a commit whose conditions hold, unless it needs a copy-up first.
+func (c *change) commitAdmitted(n Inode, op *api.TreeCommit) error {
+	switch err := c.orderTruncations(n, op); {
+	case err != nil:
+		return err
 	case c.isOrphanedAppend(n, op):
 		n.Size, n.Bytes, n.Since, op.Cut = 0, 0, c.nextNumber(), new(int64(0))
 		c.saveDropped(n)
 	case c.isReleased(n) && !replacesAll(op), op.GetKeepOld() && c.isInObjectAlone(n):
-		return n, c.askForCopyUp(n)
+		return c.askForCopyUp(n)
 	case n.GetDropped():
 		c.saveDropped(n)
 	}
-	return n, c.commitTo(n, op)
+	return c.commitTo(n, op)
 }
 
 // isOrphanedAppend reports whether a commit only appends to an object that somebody else has replaced or
@@ -73,8 +77,7 @@ func (c *change) commitTo(n Inode, op *api.TreeCommit) error {
 	if op.GetTruncation() != nil {
 		c.endTruncations(n)
 	}
-	n.Edited = n.GetSize() > 0 && !replacesAll(op) && (n.GetEdited() || !op.GetSequel() || n.Tag() != string(op.GetBaseTag()))
-	n.Unclosed = op.GetUnclosed() && !n.GetEdited()
+	n.mark(op)
 	if err := c.write(n, op); err != nil {
 		return err
 	}
@@ -93,6 +96,13 @@ func (c *change) commitTo(n Inode, op *api.TreeCommit) error {
 	}
 	c.noteChanged(n, closedUnless(op.GetOpen()))
 	return c.readFromStaged(n, op)
+}
+
+// mark notes how a commit that is about to be made writes the file, by which mounts choose how to read it.
+func (n Inode) mark(op *api.TreeCommit) {
+	n.Edited = n.GetSize() > 0 && !replacesAll(op) && (n.GetEdited() || op.GetEdit() || n.Tag() != string(op.GetBaseTag()))
+	n.Unclosed = op.GetUnclosed() && !n.GetEdited()
+	n.Log = n.GetUnclosed() && op.GetLog()
 }
 
 // fileToCommit returns the file of a commit, which it may have made, and the tag that it found.

@@ -28,5 +28,6 @@
 //     freed by a later purge. Shared bytes count once, until their last user is purged.
 //   - A content that is shared, or that a job has frozen, is copied before its bytes change. So is one
 //     that a round of write-back has pinned, except for appends.
+//   - A pending truncation takes effect at most once, and before any commit that is merged into the file.
 //   - Only its job changes a hidden tree, and nothing changes a snapshot.
 package tree

@@ -118,6 +118,8 @@ func opOf(change proto.Message) *api.TreeOp {
 		op.Change = &api.TreeOp_Snapshot{Snapshot: c}
 	case *api.TreeEncode:
 		op.Change = &api.TreeOp_Encode{Encode: c}
+	case *api.TreeWriterStep:
+		op.Change = &api.TreeOp_WriterStep{WriterStep: c}
 	case *api.TreeBackup:
 		op.Change = &api.TreeOp_Backup{Backup: c}
 	}

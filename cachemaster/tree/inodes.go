@@ -58,7 +58,7 @@ func (n Inode) Attr() *attr.Attr {
 			Content: n.GetContent(), Version: n.GetVersion(), Since: n.GetSince(), Flocked: n.GetFlocked(), RangeLocked: n.GetRangeLocked(),
 			Unset: attr.Unset(n.GetUnset()), Dropped: n.GetDropped(), Opaque: n.GetOpaque(),
 			ReadOnly: n.GetReadOnly(), HasXattrs: n.GetXattrBytes() > 0, ObjectTag: string(n.GetObjectTag()), Provisional: n.GetProvisional(),
-			ETag: n.GetEtag(), Edited: n.GetEdited(), Unclosed: n.GetUnclosed(), Truncation: n.lastTruncation(),
+			ETag: n.GetEtag(), Edited: n.GetEdited(), Unclosed: n.GetUnclosed(), Log: n.GetLog(), Truncation: n.lastTruncation(),
 		},
 	}
 }

@@ -51,19 +51,35 @@ func (c *change) putAside(file Inode, op *api.TreeCommit) error {
 		return err
 	}
 	c.discard(n.GetContent())
-	c.keep(n.GetContent(), n, &api.TreeKept{BaseTag: op.GetBaseTag(), SinceNs: c.now})
+	if !c.keep(n.GetContent(), n, &api.TreeKept{BaseTag: op.GetBaseTag(), SinceNs: c.now}) {
+		return errs.Errorf(errs.NoSpace, "the file is empty or removed, or the versions that are kept for recovery would exceed quota_bytes")
+	}
 	return nil
 }
 
-func (c *change) keep(id uint64, n Inode, k *api.TreeKept) {
-	if n.GetSize() == 0 || n.GetLinks() == 0 || id > c.Counter() || c.Kept(id) != nil {
-		return
+// mayKeep reports whether the kept versions of the volume stay within its quota, which they have apart from its files.
+func (c *change) mayKeep(bytes int64) bool {
+	if c.op.GetQuotaBytes() == 0 {
+		return true
+	}
+	for _, k := range c.AllKept(0) {
+		if k.GetInode().GetVolume() == c.op.GetVolume() {
+			bytes += k.GetInode().GetBytes()
+		}
+	}
+	return bytes <= c.op.GetQuotaBytes()
+}
+
+func (c *change) keep(id uint64, n Inode, k *api.TreeKept) (done bool) {
+	if n.GetSize() == 0 || n.GetLinks() == 0 && !n.GetDropped() || id > c.Counter() || c.Kept(id) != nil || !c.mayKeep(n.GetBytes()) {
+		return false
 	}
 	k.Number, k.Inode = n.ID, proto.CloneOf(n.TreeInode)
 	k.Inode.Parent, k.Inode.Name = c.volume.GetRoot(), []byte(c.Path(n.GetParent(), string(n.GetName())))
-	k.Inode.Links, k.Inode.Truncations = 0, nil
+	k.Inode.Links, k.Inode.Dropped, k.Inode.Truncations = 0, false, nil
 	c.save(key(kept, id), k)
 	c.put(key(keptIndex, n.GetContent(), id), nil)
+	return true
 }
 
 // abandonKept notes that the writer has ended without a close.

@@ -30,12 +30,11 @@ func hasID(id uint64) func(*api.Truncation) bool {
 	return func(x *api.Truncation) bool { return x.GetId() == id }
 }
 
-// AwaitedTruncations returns those of a session for which other writers wait.
-func (t *Tx) AwaitedTruncations(session uint64) (all []*api.AwaitedTruncation) {
+// TruncationsOf returns the pending truncations of a session.
+func (t *Tx) TruncationsOf(session uint64) (all []*api.PendingTruncation) {
 	for rest, awaited := range t.scan(key(truncations, session), "") {
-		if inode, id := splitNumber(rest); len(awaited) > 0 {
-			all = append(all, &api.AwaitedTruncation{Volume: t.needInode(inode).GetVolume(), Inode: inode, Id: number(id)})
-		}
+		inode, id := splitNumber(rest)
+		all = append(all, &api.PendingTruncation{Volume: t.needInode(inode).GetVolume(), Inode: inode, Id: number(id), Awaited: len(awaited) > 0})
 	}
 	return all
 }
@@ -68,7 +67,9 @@ func (c *change) stepWriter(op *api.TreeWriterStep) (Inode, error) {
 			c.dropKept(id)
 		}
 	case api.TreeWriterStep_KIND_CLOSE:
-		n.Unclosed = false
+		n.Unclosed, n.Log = false, false
+	case api.TreeWriterStep_KIND_LAPSE:
+		c.lapse(n, id)
 	default:
 		return n, errs.Errorf(errs.Unsupported, "this master knows no such step of a writer")
 	}

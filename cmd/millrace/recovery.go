@@ -17,7 +17,8 @@ func newRecoveryCommand(a *app) *cobra.Command {
 		Use:   "recovery",
 		Short: "Recover files that were written through a mount but not uploaded",
 		Long: `If an upload fails at close (which shells do not report), or a mount ends while a file is
-open for writing, the worker keeps the file in its recovery directory for a day. These
+open for writing, the worker keeps the file in its recovery directory for a day. On native
+and write-back paths, a rewrite that was never closed leaves its other version. These
 commands list, print, upload or discard such files.`,
 	}
 	var force bool

@@ -93,6 +93,8 @@ type Inode struct {
 	Edited bool
 	// Unclosed says that it is not edited, and that the mount which writes it still has it open.
 	Unclosed bool
+	// Log says that it is unclosed, grows as a log does, and has replaced a large version.
+	Log bool
 	// Truncation is the ID of the last O_TRUNC that has not taken effect yet; 0 if there is none.
 	Truncation uint64
 

@@ -414,6 +414,7 @@ func quotasAreEnforced(t *testing.T, h twoHosts) {
 	must.OK(t, os.Remove(dir+"first"))
 	putFile(t, dir+"second", data)
 	wantFile(t, dir+"second", data)
+	writersOutlastFullQuota(t, h, dir, data)
 }
 
 func optionsGuardData(t *testing.T, h twoHosts) {

@@ -45,6 +45,7 @@ func TestNativeGrants(t *testing.T) {
 	t.Run("tickets", g.holdForTickets)
 	t.Run("links", g.holdForLinks)
 	t.Run("sessions", g.holdForSessions)
+	t.Run("rewrites", g.holdForRewrites)
 	t.Run("locks", g.holdForLocks)
 }
 

@@ -173,6 +173,13 @@ func nativeReadersKeepVersions(s *site) {
 	for name, replace := range map[string]func(name string){
 		"here":      func(name string) { s.put(name, next) },
 		"elsewhere": func(name string) { s.ok(os.WriteFile(s.elsewhere(name), []byte(next), 0o644)) },
+		"synced": func(name string) {
+			f := s.create(name, "")
+			for _, part := range []string{next[:100], next[100:]} {
+				s.write(f, part)
+				s.ok(f.Sync())
+			}
+		},
 		"renamed": func(name string) {
 			s.put("next", next)
 			s.ok(os.Rename(s.elsewhere("next"), s.elsewhere(name)))
@@ -182,6 +189,7 @@ func nativeReadersKeepVersions(s *site) {
 		reader := s.open(name, os.O_RDONLY, "")
 		replace(name)
 		s.has(name, next)
+		s.ok(tryLock(reader, unix.LOCK_SH)) // by which its node hears of the new version
 		s.reads(reader, old)
 	}
 }

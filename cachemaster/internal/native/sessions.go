@@ -121,7 +121,7 @@ func (s *Server) Renew(ctx context.Context, r *api.RenewRequest) (*api.RenewRepl
 			return nil
 		}
 		s.leases.renew(t, id, r.GetOpen())
-		reply.Awaited = t.AwaitedTruncations(id)
+		reply.Truncations = t.TruncationsOf(id)
 		if worker := t.Session(id).GetWorker(); worker != "" {
 			reply.Tombstones = t.Tombstones(worker, maxTombstones)
 			s.use.noteDrafts(r.GetDisk().GetWriting(), s.Clock.Now())

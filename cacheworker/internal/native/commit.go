@@ -142,7 +142,7 @@ func (d *draft) describe(r Request) (*api.TreeCommit, error) {
 	c := &api.TreeCommit{
 		Inode: r.GetInode(), Cut: d.cut, Size: d.reach, BaseTag: r.GetTag(), Attr: r.GetCommit().GetAttr(), Headers: r.GetHeaders(),
 		Draft: hash.Sum64(), Repeated: r.GetCommit().GetRepeated() && d.number == 0, Open: r.GetCommit().GetOpen(), Upload: r.GetCommit().GetUpload(),
-		Sequel: r.GetCommit().GetSequel(), Unclosed: r.GetCommit().GetUnclosed(), Aside: r.GetCommit().GetAside(),
+		Edit: r.GetCommit().GetEdit(), Log: r.GetCommit().GetLog(), Unclosed: r.GetCommit().GetUnclosed(), Aside: r.GetCommit().GetAside(),
 		Truncation: r.GetCommit().GetTruncation(), KeepOld: d.keepOld,
 	}
 	strict := r.GetCommit().GetStrict()
@@ -152,7 +152,7 @@ func (d *draft) describe(r Request) (*api.TreeCommit, error) {
 		c.Cut = new(int64(0))
 	}
 	if d.staging != nil && d.staging.object != nil { // it has the base too, so it cannot be merged with what others have written
-		c.Staged, c.Size, c.Conditional = d.staging.object, d.size(r), c.GetConditional() || c.Cut == nil || c.GetCut() > 0
+		c.Staged, c.Size, c.Conditional = d.staging.object, d.size(r), c.GetConditional() || c.Cut == nil && c.GetTruncation() == nil || c.GetCut() > 0
 		c.Cut, c.AppendFrom, c.Open = new(int64(0)), nil, false
 		return c, nil
 	}
@@ -231,7 +231,14 @@ func (d *draft) store(ctx context.Context, r Request) (*api.Entry, error) {
 func (s *Service) copyUpToKeep(ctx context.Context, c *api.CopyUp) bool {
 	ctx, cancel := context.WithTimeout(ctx, keepTimeout)
 	defer cancel()
-	return s.fits(c) && s.CopyUp(ctx, c) == nil
+	var err error = errs.NoSpace
+	if s.fits(c) {
+		err = s.CopyUp(ctx, c)
+	}
+	if err != nil {
+		s.Node.Log.WarnContext(ctx, "the old version of a file that is being rewritten is not kept for recovery", "path", string(c.GetVersion().GetPath()), "error", err)
+	}
+	return err == nil
 }
 
 // propose asks the leader once. Before that, bytes may have to be written again, and need space for it.

@@ -134,7 +134,7 @@ func (t *FS) GetAttr(cancel <-chan struct{}, in *gofuse.GetAttrIn, out *gofuse.A
 // fillAttr enters what the leader has said of a node, and shows the node.
 func (t *FS) fillAttr(a *gofuse.Attr, n *node, e *client.Entry) {
 	v := n.show(e)
-	if t.noteEdit(n, e); v.news { // size and time may not tell the kernel
+	if t.noteEdit(n, e); v.news {
 		t.dropPages(n)
 	}
 	inode := v.Inode()

@@ -50,11 +50,11 @@ func (n *node) maySave() bool {
 	n.mu.Unlock()
 	d := n.open.draft
 	switch emptied, pending := d.Rewriting(); {
-	case d.Err() != nil:
+	case d.Err() != nil, d.Outgrown():
 		return false
 	case awaited:
 		return true
-	case d.Outgrown() || n.isRemoved():
+	case n.isRemoved():
 		return false
 	default:
 		return !emptied || pending && d.pace.isLog() && (!n.back || n.version.Size <= maxDisplacedObject)

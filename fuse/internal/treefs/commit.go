@@ -48,10 +48,11 @@ func (t *FS) commit(n *node, by cause) gofuse.Status {
 }
 
 // options returns those of a commit. Readers treat a small file the same whether it is closed or not,
-// unless it displaces a large one.
+// unless it is a log that displaces a large one.
 func (d *draft) options(by cause) client.CommitOptions {
 	closes := by == byLastClose || by == byClose && !d.closed && d.holders == 1
-	return client.CommitOptions{Unasked: by == byMount, Unclosed: !closes && (d.Size() >= minPinned || d.displaces)}
+	log := !closes && d.displaces && d.pace.isLog()
+	return client.CommitOptions{Unasked: by == byMount, Unclosed: log || !closes && d.Size() >= minPinned, Log: log}
 }
 
 func (t *FS) store(n *node, by cause) error {

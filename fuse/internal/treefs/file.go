@@ -50,9 +50,8 @@ func (o *openFile) Write(in *gofuse.WriteIn, data []byte) (int, gofuse.Status) {
 		t.dropPrivileges(n)
 	}
 	d := n.open.draft
-	if !d.refused.IsZero() && int64(in.Offset)+int64(len(data)) > d.Size() { // it grows no further until there is space
+	if !d.refused.IsZero() && !d.rewrites() && int64(in.Offset)+int64(len(data)) > d.Size() { // it grows no further until there is space
 		if status := t.commit(n, byMount); status != gofuse.OK {
-			d.incomplete = true
 			return 0, status
 		}
 	}

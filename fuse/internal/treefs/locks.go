@@ -33,9 +33,11 @@ func (o *openFile) MoveToNewest(flock bool) gofuse.Status {
 	if n.hear(e); !flock || !n.isBehind(e) {
 		status = t.catchUp(n, e, "lock")
 	}
-	if n.io.Unlock(); n.dropping.Load() > 0 {
-		t.Kernel.DropPages(n.id)
+	if n.hasOldSize() {
+		t.dropAttr(n)
 	}
+	n.io.Unlock()
+	t.awaitDropped(n)
 	return status
 }
 

@@ -29,7 +29,7 @@ type node struct {
 	// oldPages has every open drop the kernel's pages, until a read shows that one of them has. An
 	// open may overtake the one that was answered before it.
 	oldPages atomic.Bool
-	dropping atomic.Int32 // the invalidations of its pages that are under way
+	dropped  atomic.Pointer[chan struct{}] // closed when the invalidations of its pages so far are done
 
 	mu        sync.Mutex
 	name      string // the path at which the kernel has it
@@ -144,7 +144,7 @@ type view struct {
 
 	bytes        int64
 	atime, ctime time.Time
-	news         bool // the node is open, and has just heard of another host's version
+	news         bool // the node is open, and has just heard of a version that the kernel cannot tell by size or time
 }
 
 // show enters an answer of the leader, and returns what the kernel is to be told.
@@ -157,7 +157,8 @@ func (n *node) show(e *client.Entry) view {
 		content = n.version
 	}
 	v := view{Entry: *e, bytes: content.Inode().Bytes, atime: e.Attr.ATime, ctime: e.Attr.CTime}
-	v.news = n.version != nil && content.Inode().Version > max(n.version.Inode().Version, n.told)
+	v.news = n.version != nil && content.Inode().Version > max(n.version.Inode().Version, n.told) &&
+		content.Size == n.version.Size && content.MTime.Equal(n.version.MTime)
 	n.retold = n.retold || n.told != content.Inode().Version
 	v.Size, v.MTime, n.told = content.Size, content.MTime, content.Inode().Version
 	if u := n.unsaved; u != nil {

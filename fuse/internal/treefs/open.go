@@ -94,7 +94,7 @@ func (t *FS) enter(ctx context.Context, n *node, e *client.Entry, by *gofuse.Cal
 	if n.open == nil && n.begin(e, o.Writes) {
 		n.oldPages.Store(true)
 	}
-	o.DropPages = n.oldPages.Load() || n.dropping.Load() > 0
+	o.DropPages = n.oldPages.Load()
 	o.Size = n.version.Size
 	n.open.count++
 	why := openfile.Following
@@ -160,6 +160,8 @@ func (t *FS) fits(n *node, e *client.Entry, flags uint32) bool {
 	case kernel.Writes(flags) && n.passed:
 		t.reportIfPassed(n)
 		return false
+	case flags&syscall.O_TRUNC != 0 && n.isOlder(e) && t.nodes.of(n.inode) == n: // what is unsaved is cut off too
+		return t.advance(n, e) == nil
 	case t.catchUp(n, e, "open") != gofuse.OK && (n.unsaved == nil || n.open.draft.Err() != nil):
 		return false
 	}
@@ -208,7 +210,7 @@ func (t *FS) enterPinned(ctx context.Context, o *openFile) (why openfile.Reason,
 }
 
 func (t *FS) handOver(o *openFile, why openfile.Reason, out *gofuse.OpenOut) {
-	if o.Writes {
+	if t.awaitDropped(o.node); o.Writes {
 		t.Files.HandOverWriter(&o.Handle, out)
 	} else {
 		t.Files.HandOverReader(&o.Handle, o.backing, why, out)

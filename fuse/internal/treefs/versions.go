@@ -35,7 +35,7 @@ func isWrittenOnce(e *client.Entry) bool {
 // started over. Anything else replaces the file.
 func isEdit(e, old *client.Entry) bool {
 	inode := e.Inode()
-	return inode.Edited || old.Size == 0 || inode.Content == old.Inode().Content || inode.Unclosed && (e.Size < minPinned || inode.Version > inode.Since)
+	return old.Size == 0 || inode.Content == old.Inode().Content || inode.Continues(old.Inode()) || inode.Log || inode.Edited && e.Size < minPinned
 }
 
 // isOlder reports whether n is open at a version before that of e. The lock or io is held.
@@ -100,11 +100,13 @@ func (t *FS) catchUp(n *node, e *client.Entry, op string) gofuse.Status {
 			return status
 		}
 	}
-	defer t.dropPages(n)
+	if !e.Inode().Continues(n.version.Inode()) { // else the new size tells the kernel
+		defer t.dropPages(n)
+	}
 	return t.failed(op, n, t.advance(n, e))
 }
 
-// advance makes a node live at a version. It has nothing unsaved, and io is held.
+// advance makes a node live at a version. What is unsaved is discarded. io is held.
 func (t *FS) advance(n *node, e *client.Entry) error {
 	file, err := t.OpenEntry(t.writing, e)
 	if err != nil {
@@ -165,10 +167,24 @@ func (t *FS) dropAttr(n *node) { t.Kernel.DropAttr(n.id) }
 
 // dropPages is kernel.Conn.DropPages in the background, since reads may wait for the caller.
 func (t *FS) dropPages(n *node) {
-	n.dropping.Add(1)
+	done := make(chan struct{})
+	before := n.dropped.Swap(&done)
 	t.dropAttr(n)
 	t.Req.Workers.Go(func() {
-		defer n.dropping.Add(-1)
-		t.Kernel.DropPages(n.id)
+		defer close(done)
+		if t.Kernel.DropPages(n.id); before != nil {
+			<-*before
+		}
 	})
+}
+
+// awaitDropped comes before an open or a lock is answered, without io. An invalidation that came later
+// would leave old pages for a moment, and have the kernel ignore the size of a GETATTR that it crosses.
+func (t *FS) awaitDropped(n *node) {
+	if done := n.dropped.Load(); done != nil {
+		select {
+		case <-*done:
+		case <-t.Req.Life.Done():
+		}
+	}
 }

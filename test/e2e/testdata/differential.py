@@ -22,7 +22,11 @@ LARGE = 5 << 18  # enough for passthrough
 MAPPED = 8 << 20
 NAMES = ["a", "b", "c"]
 PROCESSES, SLOTS = 4, 3
-OPENS = [os.O_RDONLY] * 3 + [os.O_RDWR | os.O_CREAT] * 3 + [os.O_WRONLY | os.O_APPEND, os.O_RDWR | os.O_TRUNC]
+OPENS = (
+    [os.O_RDONLY] * 3
+    + [os.O_RDWR | os.O_CREAT] * 3
+    + [os.O_WRONLY | os.O_APPEND, os.O_RDWR | os.O_TRUNC]
+)
 
 libc = ctypes.CDLL(None, use_errno=True)
 libc.mmap.restype = ctypes.c_void_p
@@ -43,7 +47,9 @@ class Descriptor:
         self.fd, self.mode, self.address = os.open(path, flags), flags & os.O_ACCMODE, None
         if self.mode != os.O_WRONLY:
             prot = mmap.PROT_READ | (mmap.PROT_WRITE if self.mode == os.O_RDWR else 0)
-            self.address = libc.mmap(None, ctypes.c_size_t(MAPPED), prot, mmap.MAP_SHARED, self.fd, ctypes.c_long(0))
+            self.address = libc.mmap(
+                None, ctypes.c_size_t(MAPPED), prot, mmap.MAP_SHARED, self.fd, ctypes.c_long(0)
+            )
 
     def close(self):
         if self.address:
@@ -137,15 +143,23 @@ def serve(pipe, root):
 
 def start(root):
     ours, theirs = multiprocessing.Pipe()
-    multiprocessing.get_context("fork").Process(target=serve, args=(theirs, root), daemon=True).start()
+    multiprocessing.get_context("fork").Process(
+        target=serve, args=(theirs, root), daemon=True
+    ).start()
     return ours
 
 
 class Run:
     def __init__(self, options, local):
-        self.options, self.rng, self.history = options, random.Random(options.seed), collections.deque(maxlen=60)
+        self.options, self.rng, self.history = (
+            options,
+            random.Random(options.seed),
+            collections.deque(maxlen=60),
+        )
         self.hosts, self.turn = len(options.mounts), 0
-        self.pairs = [(start(local), start(options.mounts[p % self.hosts])) for p in range(PROCESSES)]
+        self.pairs = [
+            (start(local), start(options.mounts[p % self.hosts])) for p in range(PROCESSES)
+        ]
 
     def both(self, p, *call):
         self.history.append((p, *call))
@@ -161,10 +175,18 @@ class Run:
 
     def step(self):
         rng = self.rng
-        p, slot, name = rng.randrange(self.turn, PROCESSES, self.hosts), rng.randrange(SLOTS), rng.choice(NAMES)
+        p, slot, name = (
+            rng.randrange(self.turn, PROCESSES, self.hosts),
+            rng.randrange(SLOTS),
+            rng.choice(NAMES),
+        )
         local = self.pairs[p][0]  # an fstat in the mount would refresh its pages
         local.send(("on", slot, "stat"))
         stat = local.recv()
+        if (
+            self.hosts > 1 and stat and stat[1] == 0
+        ):  # the close of a removed file commits nothing; NFS has ESTALE
+            self.both(p, "on", slot, "sync")
         if stat is None or rng.random() < 0.08:
             self.both(p, "open", slot, name, rng.choice(OPENS))
             return
@@ -185,7 +207,10 @@ class Run:
             ("truncate", name, at): 1,
             ("rename", name, rng.choice(NAMES)): 1,
         }
-        self.both(p, *rng.choices(list(calls), list(calls.values()))[0])
+        [call] = rng.choices(list(calls), list(calls.values()))
+        self.both(p, *call)
+        if call[0] == "rename" and call[2] != name:  # as on NFS, others may have cached the name
+            self.both((p + 1) % PROCESSES, "cat", name)
         if rng.random() < 0.04:
             self.contend(p, slot)
         if rng.random() < 0.03:

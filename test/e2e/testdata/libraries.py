@@ -1,4 +1,4 @@
-"""LMDB, HDF5 and numpy share files between processes. The arguments are a directory in two mounts."""
+"""LMDB, HDF5 and numpy share files between processes. Arguments: a directory in two mounts."""
 
 import multiprocessing
 import os
@@ -105,7 +105,8 @@ def hosts_fill_one_memmap(*mounts):
     for _ in "first run", "second run":
         together(rank(0), rank(1))
         for mount in mounts:
-            assert (np.fromfile(f"{mount}/array", "u1").reshape(shape).T == np.arange(1, 9)).all()
+            columns = np.fromfile(f"{mount}/array", "u1").reshape(shape).T
+            assert (columns == np.arange(1, 9)).all()
 
 
 if __name__ == "__main__":
