@@ -89,6 +89,21 @@ func truncationsAreOrdered(s *site) {
 	}
 }
 
+// grownFileIsMapped maps without an fstat, while the kernel has cached the old size.
+func grownFileIsMapped(s *site) {
+	s.put("f", "")
+	s.ok(os.Symlink("f", s.path("link")))
+	m := startMapper(s.t)
+	for i, name := range []string{"f", "link"} {
+		text := longText()[:(i+1)<<16]
+		s.sh(`stat f`)
+		s.ok(os.WriteFile(s.elsewhere("f"), []byte(text), 0o644))
+		f := s.open(name, os.O_RDONLY, "")
+		got, err := m.read(f, int64(len(text)), 0, int64(len(text)))
+		s.ok(errors.Join(err, sameText(name, got, text), f.Close()))
+	}
+}
+
 // readersOutliveEdits reads a file that is not cached, while another host commits its head without a pause.
 func readersOutliveEdits(s *site) {
 	text := longText()

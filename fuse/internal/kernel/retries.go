@@ -49,12 +49,13 @@ type retryKey struct {
 type retry struct {
 	until   time.Time
 	toWrite bool
+	missed  bool // its lookup has found nothing
 }
 
 // The lock is held for put, has and remove.
 
 func (r *Retries) put(k retryKey, timeout time.Duration, toWrite bool) {
-	r.expected.Add(k, retry{time.Now().Add(timeout), toWrite})
+	r.expected.Add(k, retry{until: time.Now().Add(timeout), toWrite: toWrite})
 }
 
 func (r *Retries) has(k retryKey) bool {
@@ -131,13 +132,25 @@ func (r *Retries) Found(pid uint32, name string, node uint64) {
 	r.put(retryKey{pid: pid, node: node}, openAfterLookup, false)
 }
 
+// Missed notes that a lookup has found nothing. If that was a retry, it can only go on to make the name.
+func (r *Retries) Missed(pid uint32, name string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	k := retryKey{pid: pid, name: name}
+	if x, ok := r.expected.Peek(k); ok {
+		x.missed = true
+		r.expected.Add(k, x)
+	}
+}
+
 // Arrived reports whether a thread that opens a node, or with 0 makes a name, was expected. Only
 // a thread that is known may arrive without a lookup, as by a descriptor in /proc.
 func (r *Retries) Arrived(pid uint32, p string, node uint64) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	byName, byNode := retryKey{pid: pid, name: path.Base(p)}, retryKey{pid: pid, node: node}
-	expected := r.has(byNode) || (pid != 0 || node == 0) && r.has(byName)
+	x, _ := r.expected.Peek(byName)
+	expected := r.has(byNode) || (pid != 0 && !x.missed || node == 0) && r.has(byName)
 	r.remove(byName)
 	r.remove(byNode)
 	return expected

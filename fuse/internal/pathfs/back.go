@@ -77,6 +77,9 @@ func (b *Back) refused(op string, at target, mount uint64, err error) gofuse.Sta
 // repeat a call twice.
 func (b *Back) lookup(cancel <-chan struct{}, in *gofuse.InHeader, parent *node, name string, out *gofuse.EntryOut) gofuse.Status {
 	status := b.w.lookup(cancel, in, parent, name, out)
+	if status == gofuse.ENOENT || status == gofuse.OK && out.NodeId == 0 {
+		b.w.Retries.Missed(in.Pid, name)
+	}
 	if status != gofuse.OK && len(name) > kernel.MaxNewName && b.node(in.NodeId) != nil { // only keys from outside are so long
 		return gofuse.Status(syscall.ENAMETOOLONG)
 	}

@@ -118,6 +118,7 @@ func (t *FS) Lookup(cancel <-chan struct{}, in *gofuse.InHeader, name string, ou
 	case t.mayBeMisnamed(dir, dirPath) && (e != nil || t.mayExist(ctx, dir, name)) && t.Retries.ExpectOnce(in.Pid, dir.id, name):
 		return kernel.Retry
 	case e == nil:
+		t.Retries.Missed(in.Pid, name)
 		return gofuse.ENOENT // which the kernel does not cache
 	default:
 		if n := t.reply(out, e, toWrite); sent {

@@ -23,9 +23,6 @@ func (t *FS) did(e *client.Entry, dirs ...*node) {
 	}
 	if n := t.nodes.of(e.Inode().Number); n != nil {
 		n.hear(e)
-		if e.Inode().Links == 0 {
-			n.unname()
-		}
 	}
 }
 
@@ -111,7 +108,9 @@ func (t *FS) Rmdir(_ <-chan struct{}, in *gofuse.InHeader, name string) gofuse.S
 
 func (t *FS) unlink(op string, pid uint32, dir *node, name string, isDir bool) gofuse.Status {
 	e, err := t.Changing(pid).Unlink(t.Req.Life, dir.child(name), isDir)
-	t.did(e, dir)
+	if t.did(e, dir); e != nil && isDir {
+		t.removedDir(t.nodes.of(e.Inode().Number))
+	}
 	return t.status(op, dir, err)
 }
 
@@ -142,8 +141,19 @@ func (t *FS) Rename(_ <-chan struct{}, in *gofuse.RenameIn, oldName, newName str
 // replacedDir enters that the directory of e has taken the name of any that the kernel has just looked up there.
 func (t *FS) replacedDir(e *client.Entry) {
 	if n, ok := t.foundDirs.Peek(e.Path); ok && n.inode != e.Inode().Number && n.path() == e.Path {
-		n.unname()
-		n.expire()
-		t.dropAttr(n)
+		t.removedDir(n)
 	}
+}
+
+// removedDir enters that the kernel knows a directory to have lost its name, so that requests about it come
+// by descriptors. n may be nil.
+func (t *FS) removedDir(n *node) {
+	if n == nil {
+		return
+	}
+	n.mu.Lock()
+	n.named = time.Time{}
+	n.mu.Unlock()
+	n.expire()
+	t.dropAttr(n)
 }

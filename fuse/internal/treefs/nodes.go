@@ -45,6 +45,7 @@ type node struct {
 	checked   time.Time // when a read last asked for the newest version
 	wanted    time.Time // until when a writer is on its way to it
 	told      uint64    // the version whose size the kernel was told last
+	size      int64     // that the kernel has, from that or from writes
 	retold    bool      // it was told another one before, and may not have taken the later answer
 	paged     uint64    // the version that the kernel's pages are of; 0: of none
 
@@ -82,13 +83,6 @@ func (n *node) rename(p string, cached time.Duration) {
 	if n.name, n.nameSince, n.named, n.misnamed = p, time.Now(), (time.Time{}), false; cached > 0 {
 		n.named = n.nameSince.Add(cached + kernel.AttrGrace)
 	}
-}
-
-// unname enters that the kernel knows n to have lost its name, so that requests come by descriptors.
-func (n *node) unname() {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	n.named = time.Time{}
 }
 
 // learn enters an answer of the leader, unless a later one is known, and returns the latest. The
@@ -167,6 +161,7 @@ func (n *node) show(e *client.Entry) view {
 			v.ctime = u.ctime
 		}
 	}
+	n.size = v.Size
 	return v
 }
 
@@ -230,7 +225,7 @@ func (t *table) refer(e *client.Entry, named time.Duration, toWrite bool) *node 
 	}
 	if n == nil {
 		t.last++
-		n = &node{id: t.last, mount: e.MountID, inode: e.Inode().Number, back: e.WriteBack, told: e.Inode().Version}
+		n = &node{id: t.last, mount: e.MountID, inode: e.Inode().Number, back: e.WriteBack, told: e.Inode().Version, size: e.Size}
 		t.byID[n.id], t.current[n.inode] = n, n
 		n.mu.Lock()
 	}

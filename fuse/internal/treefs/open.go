@@ -50,7 +50,7 @@ func (t *FS) open(ctx context.Context, n *node, by *gofuse.Caller, flags uint32)
 		stat = t.Leader.StatToWrite
 	}
 	e, err := stat(ctx, n.inode)
-	if err == nil && !back && (t.wasMovedOrRemoved(n, e) || n.back && e.Inode().Links == 0) { // it may have left the tree for its object
+	if err == nil && !back && t.hasLostName(n, e) {
 		err = errs.Stale
 	}
 	if err == nil && kernel.Writes(flags) && flags&syscall.O_TRUNC == 0 {
@@ -61,10 +61,32 @@ func (t *FS) open(ctx context.Context, n *node, by *gofuse.Caller, flags uint32)
 	if err == nil {
 		o, why, err = t.enter(ctx, n, e, by, flags, back)
 	}
+	if err == nil && !back && t.needsLookup(n, by.Pid, flags) {
+		o.Release()
+		o, err = nil, errs.Stale
+	}
 	if errs.KindOf(err) == errs.Stale {
 		t.Retries.Expect(by.Pid, n.path(), kernel.Writes(flags))
 	}
 	return o, why, t.status("open", n, err)
+}
+
+// hasLostName is wasMovedOrRemoved for a file, which under write-back may have left the tree for its object.
+func (t *FS) hasLostName(n *node, e *client.Entry) bool {
+	return t.wasMovedOrRemoved(n, e) || n.back && e.Inode().Links == 0
+}
+
+// needsLookup reports whether a file that was opened and can be mapped is longer than the kernel knows. An
+// OPEN cannot tell a size, and a page fault beyond the old one would be SIGBUS.
+func (t *FS) needsLookup(n *node, pid, flags uint32) bool {
+	n.mu.Lock()
+	grown := n.unsaved == nil && n.version.Size > n.size
+	if n.mu.Unlock(); !grown || flags&syscall.O_ACCMODE == syscall.O_WRONLY {
+		return false
+	}
+	t.awaitDropped(n)
+	t.Retries.Found(pid, "", n.id) // it may return by a link
+	return true
 }
 
 // enter counts an open of a node, whose newest version e has. It is errs.Stale if lookups have to

@@ -88,5 +88,6 @@ func (t *FS) refreshSize(n *node) gofuse.Status {
 	}
 	n.io.Lock()
 	defer n.io.Unlock()
+	n.hear(e)
 	return t.catchUp(n, e, "truncate")
 }
