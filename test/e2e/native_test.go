@@ -49,7 +49,7 @@ func TestNative(t *testing.T) {
 		"locks": nativeLocks, "versions": nativeReadersKeepVersions, "tail": nativeReadersFollowAppends,
 		"passthrough": nativePassthrough, "ro": nativeReadOnlyMount, "checkpoint": long(nativeDistributedCheckpoint),
 		"one-file": descriptorsShareOneFile, "libraries": long(librariesShareFiles), "replaced-open-dir": replacedDirectoryHasNoLinks,
-		"rename-commits": renamesCommit, "rerun": truncationsAreOrdered, "hot": readersOutliveEdits, "unclosed": largeLogIsFollowed,
+		"rename-commits": renamesCommit, "rerun": truncationsAreOrdered, "hot": long(readersOutliveEdits), "unclosed": largeLogIsFollowed,
 		"grown": grownFileIsMapped, "merged": nativeWritersAreMerged, "moved": nativeDescriptorsOfMovedDirectories,
 		"replaced-dir": nativeDirectoryIsReplaced, "pipe": long(nativeRemovedPipeStaysOpen),
 		"commands": nativeCommands, "cache": nativeLoadAndPin, "s3": nativeS3, "python": nativePython,

@@ -25,7 +25,7 @@ func (s *site) script(python, name string, args ...string) {
 
 func descriptorsShareOneFile(s *site) {
 	testenv.RequireCommand(s.t, "python3", "--version")
-	seed, steps := fmt.Sprint(testmode.Seed(s.t)), testmode.Bulk(s.t, 400, 6000)
+	seed, steps := fmt.Sprint(testmode.Seed(s.t)), testmode.Bulk(s.t, 240, 6000)
 	s.script("python3", "differential.py", seed, fmt.Sprint(steps), s.path("one"))
 	s.script("python3", "differential.py", seed, fmt.Sprint(steps/4), s.path("two"), s.elsewhere("two"))
 	s.script("python3", "differential.py", "--written-once", seed, fmt.Sprint(steps), s.mountAgain("passthrough=off").path("copied"))

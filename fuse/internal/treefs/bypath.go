@@ -62,7 +62,7 @@ func (t *FS) ReplyListed(out *gofuse.EntryOut, l opendir.Listed) {
 // not ask before it refuses a file as a directory.
 func (t *FS) RecheckFiles(notice client.Notice) (suspects []string) {
 	for p, n := range t.answers.covered(notice) {
-		if t.dropAttr(n); notice.Direct {
+		if t.recheck(n, notice.Direct); notice.Direct {
 			suspects = append(suspects, p)
 		}
 	}

@@ -111,7 +111,7 @@ func (n *node) edited(written int64, author uint64) {
 	if n.paged = 0; n.unsaved == nil {
 		n.unsaved = &unsaved{due: now.Add(saveAfter)}
 	}
-	n.size = d.Size()
+	n.size.bytes = d.Size()
 	n.unsaved.written += written
 	n.unsaved.size, n.unsaved.mtime, n.unsaved.ctime = d.Size(), now, now
 }

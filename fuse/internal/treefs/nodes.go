@@ -45,9 +45,9 @@ type node struct {
 	checked   time.Time // when a read last asked for the newest version
 	wanted    time.Time // until when a writer is on its way to it
 	told      uint64    // the version whose size the kernel was told last
-	size      int64     // that the kernel has, from that or from writes
-	retold    bool      // it was told another one before, and may not have taken the later answer
-	paged     uint64    // the version that the kernel's pages are of; 0: of none
+	size      kernelSize
+	retold    bool   // it was told another one before, and may not have taken the later answer
+	paged     uint64 // the version that the kernel's pages are of; 0: of none
 
 	// The permissions that the kernel was told last, the inode's ctime with them, and when that was.
 	shown               attr.Permissions
@@ -161,7 +161,7 @@ func (n *node) show(e *client.Entry) view {
 			v.ctime = u.ctime
 		}
 	}
-	n.size = v.Size
+	n.size.tell(v.Size)
 	return v
 }
 
@@ -225,7 +225,7 @@ func (t *table) refer(e *client.Entry, named time.Duration, toWrite bool) *node 
 	}
 	if n == nil {
 		t.last++
-		n = &node{id: t.last, mount: e.MountID, inode: e.Inode().Number, back: e.WriteBack, told: e.Inode().Version, size: e.Size}
+		n = &node{id: t.last, mount: e.MountID, inode: e.Inode().Number, back: e.WriteBack, told: e.Inode().Version, size: kernelSize{bytes: e.Size}}
 		t.byID[n.id], t.current[n.inode] = n, n
 		n.mu.Lock()
 	}

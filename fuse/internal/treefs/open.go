@@ -76,19 +76,6 @@ func (t *FS) hasLostName(n *node, e *client.Entry) bool {
 	return t.wasMovedOrRemoved(n, e) || n.back && e.Inode().Links == 0
 }
 
-// needsLookup reports whether a file that was opened and can be mapped is longer than the kernel knows. An
-// OPEN cannot tell a size, and a page fault beyond the old one would be SIGBUS.
-func (t *FS) needsLookup(n *node, pid, flags uint32) bool {
-	n.mu.Lock()
-	grown := n.unsaved == nil && n.version.Size > n.size
-	if n.mu.Unlock(); !grown || flags&syscall.O_ACCMODE == syscall.O_WRONLY {
-		return false
-	}
-	t.awaitDropped(n)
-	t.Retries.Found(pid, "", n.id) // it may return by a link
-	return true
-}
-
 // enter counts an open of a node, whose newest version e has. It is errs.Stale if lookups have to
 // find another node for that, unless the caller insists.
 func (t *FS) enter(ctx context.Context, n *node, e *client.Entry, by *gofuse.Caller, flags uint32, insist bool) (*openFile, openfile.Reason, error) {
