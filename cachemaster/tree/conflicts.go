@@ -52,7 +52,7 @@ func (c *change) moveAside(k *Key, n Inode) {
 func (c *change) saveDropped(n Inode) {
 	n.Dropped = false
 	c.volume.Inodes++
-	c.volume.Bytes += n.GetBytes()
+	c.volume.Bytes += c.ownBytes(n)
 	c.attachAside(n, string(n.GetName()), &api.TreeBacklog{})
 }
 
