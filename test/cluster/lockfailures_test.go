@@ -150,10 +150,15 @@ func TestLocksOfMountsThatFail(t *testing.T) {
 	tryLocks(t, killed.MountPoint, files, os.O_RDWR, nil)
 	heirs := tryLocks(t, next.MountPoint, files, os.O_RDWR, unix.EAGAIN)
 
-	// Without locks, the last close of a file that was opened with O_TRUNC would win.
+	// The heirs open first: later, their opens would have the losers commit their truncations.
 	files = n.lockFiles(t, "/scratch/early/", "/early-", "/scratch/late/", "/late-")
+	for _, f := range files {
+		heirs = append(heirs, contender{openIn(t, program(t), next.MountPoint+f.path, os.O_RDWR), f})
+	}
 	losers := tryLocks(t, paused.MountPoint, files, os.O_RDWR|os.O_TRUNC, nil)
-	heirs = append(heirs, tryLocks(t, next.MountPoint, files, os.O_RDWR, unix.EAGAIN)...)
+	for _, heir := range heirs {
+		wantError(t, heir.lock(tryLock), unix.EAGAIN)
+	}
 	for _, l := range losers {
 		must.OK(t, errors.Join(l.Pwrite([]byte("the loser's"), 0), second(l.ReadAll()))) // the kernel has the page now
 	}
