@@ -72,6 +72,10 @@ func (t *Trees) copyKept(ctx context.Context, w io.Writer, id uint64) error {
 	if err != nil {
 		return err
 	}
+	return t.copyVersion(ctx, w, k)
+}
+
+func (t *Trees) copyVersion(ctx context.Context, w io.Writer, k *api.KeptVersion) error {
 	e, err := entryOf(k.GetEntry(), 0, time.Now())
 	if err != nil {
 		return err
@@ -110,7 +114,7 @@ func (t *Trees) storeKept(ctx context.Context, id uint64, force bool) error {
 		return err
 	}
 	defer w.Abort()
-	if err := t.copyKept(ctx, w, id); err != nil {
+	if err := t.copyVersion(ctx, w, k); err != nil {
 		return err
 	}
 	if err := w.Close(); err != nil {

@@ -338,7 +338,11 @@ func (w *Writer) cutAt(size int64) error {
 	if !w.isStuck() && w.flush() != nil && w.err != nil {
 		return w.err
 	}
-	if err := w.change(api.DraftOp_DRAFT_OP_TRUNCATE, size, nil); err != nil {
+	err := w.change(api.DraftOp_DRAFT_OP_TRUNCATE, size, nil)
+	if err == nil && w.isStuck() { // a late duplicate of the refused chunk may have taken that number
+		err = w.change(api.DraftOp_DRAFT_OP_TRUNCATE, size, nil)
+	}
+	if err != nil {
 		return err
 	}
 	w.sent, w.filling = w.cutChunk(w.sent, size), w.cutChunk(w.filling, size)

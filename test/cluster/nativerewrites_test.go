@@ -121,3 +121,19 @@ func (g granted) holdForRewrites(t *testing.T) {
 	wantError(t, g.ann.DiscardRecoveryFile(ctx, &others[0]), client.ErrPermission)
 	wantError(t, g.ann.CopyRecoveryFile(ctx, &bytes.Buffer{}, &others[0]), client.ErrNotFound)
 }
+
+func TestRefusedTruncationErasesNoLaterWrite(t *testing.T) {
+	testmode.Long(t)
+	t.Parallel()
+	n := prepareNative(t, 1, 1, nil).begin(t)
+	a, b, data := n.mountOn(t, 0).MountPoint+"/scratch/f", n.mountOn(t, 0).MountPoint+"/scratch/f", content("f", 3<<20)
+	f := openFile(t, a, os.O_RDWR|os.O_CREATE)
+	must.OK(t, errors.Join(second(f.WriteAt([]byte("old"), 4<<20)), f.Sync(), second(f.Write(data))))
+	n.run(t, "ufs", "set", "/scratch", "quota_bytes=1MiB")
+	must.OK(t, f.Truncate(2<<20))
+	other := openFile(t, b, os.O_WRONLY)
+	must.OK(t, errors.Join(second(other.WriteAt([]byte("new"), 4<<20)), other.Close()))
+	n.run(t, "ufs", "set", "/scratch", "quota_bytes=32MiB")
+	wantError(t, f.Close(), unix.ENOSPC)
+	wantFile(t, b, append(make([]byte, 4<<20), "new"...))
+}

@@ -70,7 +70,7 @@ func (t *FS) store(n *node, by cause) error {
 		times.ATime = new(u.atime)
 	}
 	old, base := n.version, d.Entry()
-	err := d.SetAttr(times)
+	err := cmp.Or(t.checkLateCut(n), d.SetAttr(times))
 	if err == nil {
 		err = t.Leader.Commit(d.Writer, d.options(by))
 	}
@@ -83,6 +83,7 @@ func (t *FS) store(n *node, by cause) error {
 	if err != nil {
 		return err
 	}
+	d.lateCut = false
 	t.remember(n.version)
 	t.changed.Store(new(time.Now()))
 	if hasOthersChanges(n.version, old, rewrites) {
@@ -138,14 +139,9 @@ func (t *FS) commitNamed(at client.Name) gofuse.Status {
 	if e == nil || e.Inode() == nil || e.IsLink() {
 		return t.Faults.ChangeStatus("rename", candidates[0].path(), err)
 	}
-	n := t.nodes.of(e.Inode().Number)
-	if n == nil {
-		return gofuse.OK
+	status := gofuse.OK
+	if n := t.nodes.of(e.Inode().Number); n != nil {
+		n.whileUnsaved(func(n *node) { status = t.commit(n, bySync) })
 	}
-	n.io.Lock()
-	defer n.io.Unlock()
-	if n.unsaved == nil {
-		return gofuse.OK
-	}
-	return t.commit(n, bySync)
+	return status
 }

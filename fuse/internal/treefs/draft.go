@@ -23,6 +23,7 @@ type draft struct {
 	displaces  bool      // it has replaced a version to which readers may be pinned
 	incomplete bool      // the last write has failed
 	refused    time.Time // when the last commit has found no space; zero if it has not
+	lateCut    bool      // such a commit was that of an ftruncate(2) which shortens the file
 	pace       pace
 }
 

@@ -44,9 +44,7 @@ type node struct {
 	reported  bool      // that it misses an edit for that reason
 	checked   time.Time // when a read last asked for the newest version
 	wanted    time.Time // until when a writer is on its way to it
-	told      uint64    // the version whose size the kernel was told last
 	size      kernelSize
-	retold    bool   // it was told another one before, and may not have taken the later answer
 	paged     uint64 // the version that the kernel's pages are of; 0: of none
 
 	// The permissions that the kernel was told last, the inode's ctime with them, and when that was.
@@ -151,17 +149,16 @@ func (n *node) show(e *client.Entry) view {
 		content = n.version
 	}
 	v := view{Entry: *e, bytes: content.Inode().Bytes, atime: e.Attr.ATime, ctime: e.Attr.CTime}
-	v.news = n.version != nil && content.Inode().Version > max(n.version.Inode().Version, n.told) &&
+	v.news = n.version != nil && content.Inode().Version > max(n.version.Inode().Version, n.size.version) &&
 		content.Size == n.version.Size && content.MTime.Equal(n.version.MTime)
-	n.retold = n.retold || n.told != content.Inode().Version
-	v.Size, v.MTime, n.told = content.Size, content.MTime, content.Inode().Version
+	v.Size, v.MTime = content.Size, content.MTime
 	if u := n.unsaved; u != nil {
 		v.Size, v.bytes, v.MTime, v.atime = u.size, min(u.size, v.bytes+u.written), u.mtime, cmp.Or(u.atime, v.atime)
 		if u.ctime.After(v.ctime) {
 			v.ctime = u.ctime
 		}
 	}
-	n.size.tell(v.Size)
+	n.size.tell(v.Size, content.Inode().Version)
 	return v
 }
 
@@ -225,7 +222,7 @@ func (t *table) refer(e *client.Entry, named time.Duration, toWrite bool) *node 
 	}
 	if n == nil {
 		t.last++
-		n = &node{id: t.last, mount: e.MountID, inode: e.Inode().Number, back: e.WriteBack, told: e.Inode().Version, size: kernelSize{bytes: e.Size}}
+		n = &node{id: t.last, mount: e.MountID, inode: e.Inode().Number, back: e.WriteBack, size: kernelSize{bytes: e.Size, version: e.Inode().Version}}
 		t.byID[n.id], t.current[n.inode] = n, n
 		n.mu.Lock()
 	}

@@ -12,19 +12,30 @@ import (
 // invalidation has crossed. The node's lock guards it.
 type kernelSize struct {
 	bytes                       int64
+	version                     uint64 // whose size it was told last
+	retold                      bool   // it was told another one before, and may not have taken the later answer
 	grown, invalidated, retried time.Time
 }
 
-func (s *kernelSize) tell(bytes int64) {
+func (s *kernelSize) tell(bytes int64, version uint64) {
 	if bytes > s.bytes {
 		s.grown = time.Now()
 	}
-	s.bytes = bytes
+	s.bytes, s.version, s.retold = bytes, version, s.retold || s.version != version
 }
 
 func (s *kernelSize) mayBeBelow(bytes int64) bool {
 	crossed := s.invalidated.After(s.retried) && s.grown.Sub(s.invalidated).Abs() < cacheTimeout
 	return bytes > s.bytes || crossed
+}
+
+// hasOldSize reports whether the kernel may have the size of another version. The caller then drops it.
+func (n *node) hasOldSize() bool {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	old := n.size.retold || n.size.version != n.version.Inode().Version
+	n.size.version, n.size.retold = n.version.Inode().Version, false
+	return old
 }
 
 // needsLookup reports whether a file that was opened and can be mapped may be longer than the kernel knows.

@@ -9,6 +9,7 @@ import (
 
 	"millrace/client"
 	"millrace/fuse/internal/openfile"
+	"millrace/internal/errs"
 )
 
 // empty is O_TRUNC of a node that has a draft, and is at the newest version. io is held.
@@ -17,7 +18,7 @@ func (t *FS) empty(n *node) error {
 	if err := t.Leader.Empty(d.Writer, func() { t.saveNow(n) }); err != nil {
 		return err
 	}
-	d.pace, d.incomplete, d.refused = pace{}, false, time.Time{}
+	d.pace, d.incomplete, d.lateCut, d.refused = pace{}, false, false, time.Time{}
 	n.edited(0, openfile.Nobody)
 	return nil
 }
@@ -58,7 +59,7 @@ func (t *FS) resize(n *node, in *gofuse.SetAttrIn) (status gofuse.Status) {
 	defer n.io.Unlock()
 	d := n.open.draft
 	d.Fence(fence)
-	rewrote := d.rewrites()
+	rewrote, shortens := d.rewrites(), int64(in.Size) < d.Size()
 	if size := int64(in.Size); size != d.Size() { // else it would make the draft replace what others write
 		if err := d.Truncate(size); err != nil {
 			return t.failed("truncate", n, err)
@@ -74,7 +75,22 @@ func (t *FS) resize(n *node, in *gofuse.SetAttrIn) (status gofuse.Status) {
 	if status := t.commit(n, byMount); d.Err() != nil {
 		return status
 	}
+	d.lateCut = n.unsaved != nil && (d.lateCut || shortens)
 	return gofuse.OK // a lack of space is for the next write to tell
+}
+
+// checkLateCut ends a draft whose truncation would erase what others have written since its call. io is held.
+func (t *FS) checkLateCut(n *node) error {
+	d := n.open.draft
+	if !d.lateCut {
+		return nil
+	}
+	e, err := t.Leader.Stat(t.writing, n.inode)
+	if err == nil && n.isOlder(e) {
+		err = errs.Errorf(errs.NoSpace, "there was no space to commit a truncation, and another host has written since").WithHint("open the file again")
+		d.Fail(err)
+	}
+	return err
 }
 
 // refreshSize moves an open node to the newest version.

@@ -153,15 +153,6 @@ func (t *FS) reportIfPassed(n *node) {
 	}
 }
 
-// hasOldSize reports whether the kernel may have the size of another version. The caller then drops it.
-func (n *node) hasOldSize() bool {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	old := n.retold || n.told != n.version.Inode().Version
-	n.told, n.retold = n.version.Inode().Version, false
-	return old
-}
-
 // dropAttr has the kernel ask for a node's attributes, and by them find its pages outdated.
 func (t *FS) dropAttr(n *node) { t.Kernel.DropAttr(n.id) }
 
