@@ -387,3 +387,32 @@ func TestRestoreEndsLocks(t *testing.T) {
 		})
 	}
 }
+
+// SQLite never locks its log, which the lock of the index has to protect.
+func TestLostWALIndexFencesTheLog(t *testing.T) {
+	testmode.Long(t)
+	t.Parallel()
+	n := prepareNative(t, 1, 1, roomForDrafts).begin(t)
+	n.writing = *n.bindBucket(t)
+	paused, next := n.mount(t), n.mount(t)
+	databases, loser := []string{"/db", "/scratch/db"}, program(t)
+	var indexes, logs []opener.File
+	for _, db := range databases {
+		putFile(t, next.MountPoint+db+"-shm", []byte("old"))
+		putFile(t, next.MountPoint+db+"-wal", []byte("old"))
+		index, log := openIn(t, loser, paused.MountPoint+db+"-shm", os.O_RDWR), openIn(t, loser, paused.MountPoint+db+"-wal", os.O_RDWR)
+		must.OK(t, errors.Join(index.Lock(opener.Fcntl, unix.LOCK_SH), log.Pwrite([]byte("the loser's"), 0)))
+		indexes, logs = append(indexes, index), append(logs, log)
+	}
+	must.OK(t, paused.Pause())
+	for _, db := range databases {
+		index := openIn(t, program(t), next.MountPoint+db+"-shm", os.O_RDWR)
+		must.OK(t, later(t, func() error { return index.Lock(opener.Fcntl, unix.LOCK_SH) })())
+	}
+	must.OK(t, paused.Resume())
+	for i, db := range databases {
+		wantError(t, indexes[i].Close(), unix.EIO)
+		wantError(t, logs[i].Close(), unix.EIO)
+		wantFile(t, next.MountPoint+db+"-wal", []byte("old"))
+	}
+}

@@ -66,6 +66,7 @@ func TestMountsWriteBack(t *testing.T) {
 		"dropped": droppedFilesAreCommitted, "file-system": slow(fileSystemRenamesBusyDirectory), "views": slow(viewsOfWriteBack), "crossed": slow(mountsChangeOneDirectory),
 	}
 	for name, test := range map[string]func(a, b *site){
+		"wal-index": walIndexHasOneMount, "exits": slow(locksEndWithTheirProcess), "wal": slow(walOfTwoMounts),
 		"exclude": locksExclude, "new": newLockFiles, "others": holdersSeeOtherFiles, "counters": slow(countersOfTwoMounts),
 	} {
 		cases[name] = func(a, b *site) { asNative(func(a *site) { test(a, b) })(a, b) }

@@ -26,6 +26,7 @@ func TestLocksAcrossMounts(t *testing.T) {
 	cases := map[string]func(a, b *site){
 		"exclude": locksExclude, "ranges": rangesExclude, "handover": locksHandOver, "readers": lockingReaders, "new": newLockFiles,
 		"renamed": lockedFilesAreRenamed, "others": holdersSeeOtherFiles, "beside": opensBesideWriters,
+		"wal-index": walIndexHasOneMount, "exits": locksEndWithTheirProcess, "wal": slow(walOfTwoMounts),
 		"counters": slow(countersOfTwoMounts), "sqlite": slow(sqliteOfTwoMounts), "options": slow(lockOptions),
 	}
 	for _, kind := range []string{"native", "s3", "local"} {

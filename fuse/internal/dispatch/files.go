@@ -87,9 +87,9 @@ func (d *dispatcher) Release(_ <-chan struct{}, in *gofuse.ReleaseIn) {
 		return
 	}
 	if f := h.Locks.Load(); f != nil {
-		_ = f.Release(in.Fh, lockedFile{h}) // no program waits for it, and it was logged
+		_ = f.Release(in.Fh, d.descriptor(h)) // no program waits for it, and it was logged
 		f.Leave()
 	}
 	d.Files.Remove(in.Fh)
-	h.Ops.Release()
+	h.End()
 }

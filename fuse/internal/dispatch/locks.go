@@ -66,8 +66,8 @@ func (d *dispatcher) withLocks(in *gofuse.LkIn, answer func(*locktable.File, *lo
 	r := &locktable.Request{
 		Owner:      locktable.Owner{ID: in.Owner},
 		Range:      filelock.Range{Start: in.Lk.Start, End: min(in.Lk.End, filelock.EOF), Exclusive: in.Lk.Typ == syscall.F_WRLCK},
-		Descriptor: lockedFile{h},
-		Path:       h.Ops.Path(), Handle: in.Fh, Flushes: h.Flushes, PID: in.Lk.Pid, UID: in.Uid,
+		Descriptor: d.descriptor(h),
+		Path:       h.Ops.Path(), Handle: in.Fh, Flushes: h.Flushes, PID: in.Lk.Pid, UID: in.Uid, Thread: in.Pid,
 	}
 	if in.LkFlags&gofuse.FUSE_LK_FLOCK != 0 {
 		r.Owner, r.Start, r.End = locktable.Owner{Flock: true, ID: in.Fh}, 0, filelock.EOF
@@ -125,7 +125,7 @@ func (d *dispatcher) flushLocks(h *openfile.Handle, in *gofuse.FlushIn) error {
 	if f == nil {
 		return nil
 	}
-	err := f.Flush(in.LockOwner, in.Fh, lockedFile{h})
+	err := f.Flush(in.LockOwner, in.Fh, d.descriptor(h))
 	if err == nil && f.Lost(in.Fh) {
 		return locktable.ErrLost
 	}

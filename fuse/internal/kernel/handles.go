@@ -1,6 +1,10 @@
 package kernel
 
-import "sync"
+import (
+	"maps"
+	"slices"
+	"sync"
+)
 
 // Handles are the open files or directories of a mount; the kernel bounds
 // them by its limits on open descriptors.
@@ -40,6 +44,17 @@ func (h *Handles[T]) Some(match func(T) bool) bool {
 		}
 	}
 	return false
+}
+
+// All returns the values, the newest first.
+func (h *Handles[T]) All() (all []T) {
+	h.mu.Lock()
+	open := maps.Clone(h.open)
+	h.mu.Unlock()
+	for _, id := range slices.Backward(slices.Sorted(maps.Keys(open))) {
+		all = append(all, open[id])
+	}
+	return all
 }
 
 // Remove ends a handle.

@@ -82,7 +82,7 @@ func (t *Table) lost() iter.Seq[*holder] {
 			for h := range holders {
 				if !h.isLost() {
 					break
-				} else if !yield(h) {
+				} else if !h.file.ofClaim && !yield(h) {
 					return
 				}
 			}
@@ -92,7 +92,7 @@ func (t *Table) lost() iter.Seq[*holder] {
 
 // report logs a lost lock, once. The table's lock is held.
 func (t *Table) report(h *holder) {
-	if h.reported {
+	if h.reported || h.file.ofClaim {
 		return
 	}
 	h.reported = true
@@ -134,11 +134,26 @@ func (f *File) Lost(handle uint64) bool {
 	return false
 }
 
-// Confirm asks the leader whether the file's locks still hold: it is ErrLost if one does not. That
-// is all the fencing there is for a commit that the masters do not make. f may be nil.
-func (f *File) Confirm(ctx context.Context) error {
+// Confirm asks the leader whether the locks that protect a file still hold: it is ErrLost if one does
+// not. That is all the fencing there is for a commit that the masters do not make.
+func (t *Table) Confirm(ctx context.Context, key Key) error {
+	if database, ok := strings.CutSuffix(key.Path, LogSuffix); ok {
+		if err := t.Find(Key{Path: database + IndexSuffix}).confirm(ctx); err != nil {
+			return err
+		}
+	}
+	return t.Find(key).confirm(ctx)
+}
+
+// confirm is Confirm for the file's own locks. f may be nil.
+func (f *File) confirm(ctx context.Context) error {
 	if f == nil {
 		return nil
+	}
+	f.t.mu.Lock()
+	c := f.claim
+	if f.t.mu.Unlock(); c != nil {
+		f = c[0].file
 	}
 	held := f.matching(func(h *holder) bool { return h.session != 0 })
 	if len(held) == 0 {

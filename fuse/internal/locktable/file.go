@@ -39,6 +39,7 @@ type Request struct {
 	Handle     uint64 // of the open file
 	Flushes    bool   // each close of that is told at once
 	PID, UID   uint32
+	Thread     uint32 // which waits for the answer
 }
 
 // Conflict is a lock that is in the way.
@@ -53,6 +54,9 @@ type Conflict struct {
 type File struct {
 	t    *Table
 	turn chan struct{} // holds an element while its locks change
+
+	ofClaim bool  // it has one lock, which is the mount's own
+	claim   claim // of a WAL index with locked ranges; changed with both the turn and the table's lock
 
 	// Guarded by the turn.
 	arrived time.Time // when the one who has it began to wait for it
@@ -129,10 +133,13 @@ func (f *File) Test(ctx context.Context, r *Request) (*Conflict, error) {
 		return nil, err
 	}
 	defer f.end()
+	f.freeExitedFor(r)
 	f.t.mu.Lock()
 	other, at := f.blocker(r)
 	if f.t.mu.Unlock(); other != nil {
 		return &Conflict{*at, other.process.pid}, nil
+	} else if f.claim != nil {
+		return nil, nil
 	}
 	at, err := f.testCluster(ctx, r, false)
 	if at == nil {
@@ -142,6 +149,9 @@ func (f *File) Test(ctx context.Context, r *Request) (*Conflict, error) {
 }
 
 func (f *File) testCluster(ctx context.Context, r *Request, wait bool) (*filelock.Range, error) {
+	if index := f.index(r); index != nil {
+		return f.newClaim(r, index).test(ctx, wait)
+	}
 	h := f.holderOf(r)
 	if h.id == 0 {
 		return nil, nil
@@ -252,13 +262,14 @@ func (f *File) try(ctx context.Context, r *Request) (*refusal, error) {
 		return nil, err
 	}
 	defer f.end()
+	f.freeExitedFor(r)
 	h := f.holderOf(r)
 	if h.isLost() {
 		return nil, ErrLost
 	}
 	refused := f.refusal(r)
 	if refused == nil {
-		if granted, err := f.grant(h, r); granted || err != nil {
+		if granted, err := f.claimAndGrant(h, r); granted || err != nil {
 			return nil, err
 		}
 		refused = &refusal{}
@@ -294,7 +305,7 @@ func (f *File) grant(h *holder, r *Request) (bool, error) {
 	if len(after) > filelock.MaxRanges {
 		return false, syscall.ENOLCK
 	}
-	if h.session != 0 && !r.Exclusive && before.Within(r.Range).HasExclusive() {
+	if h.isPublished() && !r.Exclusive && before.Within(r.Range).HasExclusive() {
 		if err := r.Descriptor.Commit(true); err != nil {
 			return false, err
 		}
@@ -309,12 +320,13 @@ func (f *File) grant(h *holder, r *Request) (bool, error) {
 			return false, nil
 		}
 	}
-	if h.session != 0 && !before.Covers(r.Range) {
+	if h.isPublished() && !before.Covers(r.Range) {
 		if err := r.Descriptor.Refresh(r.Flock); err != nil {
 			h.shrink(common(before, after))
 			return false, err
 		}
 	}
+	f.t.watchExit(h, r)
 	f.t.mu.Lock()
 	defer f.t.mu.Unlock()
 	h.handle, h.knownOpen = r.Handle, r.Flushes
@@ -387,10 +399,11 @@ func (f *File) unlock(h *holder, r filelock.Range, d Descriptor) (err error) {
 		return syscall.ENOLCK
 	}
 	session := h.session
-	if session != 0 {
+	if h.isPublished() {
 		err = d.Commit(freed.HasExclusive())
 	}
-	if h.shrink(left); session != 0 && session != f.t.cluster.Session() {
+	h.shrink(left)
+	if err = cmp.Or(err, f.releaseIdleClaim(d)); session != 0 && session != f.t.cluster.Session() {
 		f.t.mu.Lock()
 		defer f.t.mu.Unlock()
 		f.t.report(h)

@@ -23,16 +23,17 @@ type Owner struct {
 type holder struct {
 	file    *File
 	owner   Owner
-	id      uint64 // in the cluster
+	id      uint64 // in the cluster; 0 if the masters are not told of it
 	process process
 	path    string // for the log
 
 	ranges  filelock.Set
-	session uint64 // in which the masters have them; 0 if they do not
+	session uint64 // in which the masters have them, or the claim that covers them; else 0
 
 	handle    uint64 // of the open file by which it locked last
 	knownOpen bool   // no RELEASE of that can be under way
 	reported  bool   // as lost
+	watch     *watch // may be nil
 }
 
 func (f *File) newHolder(r *Request) *holder {
@@ -54,6 +55,7 @@ func (h *holder) set(ranges filelock.Set, session uint64) {
 		f.changed = nil
 	}
 	if h.ranges, h.session = ranges, session; len(ranges) == 0 {
+		h.unwatch()
 		if h.session = 0; f.holders[h.owner] == h {
 			delete(f.holders, h.owner)
 		}
@@ -67,6 +69,8 @@ func (h *holder) set(ranges filelock.Set, session uint64) {
 	}
 	t.sessions[session][h] = struct{}{}
 }
+
+func (h *holder) isPublished() bool { return h.id != 0 && h.session != 0 }
 
 func (h *holder) isLost() bool { return h.session != 0 && h.session != h.file.t.cluster.Session() }
 

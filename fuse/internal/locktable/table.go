@@ -3,8 +3,8 @@
 // neither the kernel nor how files are read and written.
 //
 // Invariants:
-//   - A lock of a shared file is granted only after the masters have it. They may have more than the
-//     table for a moment, after a call whose outcome is unknown; Run takes that back.
+//   - A lock of a shared file is granted only after the masters have it, or a claim that covers it. They may have
+//     more than the table for a moment, after a call whose outcome is unknown; Run takes that back.
 //   - The locks of a file change one at a time, each with the refresh or commit that goes with it.
 //   - A lock is lost when the session in which it was set has ended. It still excludes the mount's
 //     other programs until its holder unlocks or closes, and is never set again.
@@ -28,7 +28,7 @@ import (
 )
 
 const (
-	// tendEvery is how often Run looks for lost locks, and for those that the masters may have wrong.
+	// tendEvery is how often Run does its work.
 	tendEvery = time.Second
 	// maxResent bounds the calls of Run or Close at a time.
 	maxResent = 64
@@ -55,24 +55,26 @@ type Key struct {
 // Table has the open files on which a lock was asked for, so the kernel's limits on descriptors
 // bound it. It is safe for concurrent use.
 type Table struct {
-	life    context.Context //nolint:containedctx // of the mount: a change needs its outcome, even if its program is killed
-	cluster Cluster
-	log     *slog.Logger
-	tooOld  sync.Once
-	inUse   atomic.Int64 // the length of files
-	losses  atomic.Uint64
+	life      context.Context //nolint:containedctx // of the mount: a change needs its outcome, even if its program is killed
+	cluster   Cluster
+	log       *slog.Logger
+	tooOld    sync.Once
+	unwatched sync.Once
+	inUse     atomic.Int64 // the length of files
+	losses    atomic.Uint64
 
 	mu       sync.Mutex // also guards the files and their holders
 	files    map[Key]*File
 	sessions map[uint64]map[*holder]struct{} // who holds something in the cluster
 	unsure   map[*holder]struct{}            // the masters may have other ranges for them
 	waiting  map[uint64]*waiter              // by their owners, for locks of fcntl(2)
+	watched  map[watchKey]*watch
 }
 
 // New returns an empty table. cluster may be nil if no file is shared.
 func New(life context.Context, cluster Cluster, log *slog.Logger) *Table {
 	return &Table{
-		life: life, cluster: cluster, log: log,
+		life: life, cluster: cluster, log: log, watched: map[watchKey]*watch{},
 		files: map[Key]*File{}, sessions: map[uint64]map[*holder]struct{}{}, unsure: map[*holder]struct{}{}, waiting: map[uint64]*waiter{},
 	}
 }
@@ -87,13 +89,17 @@ func (t *Table) Join(key Key, shared bool) *File {
 	defer t.mu.Unlock()
 	f := t.files[key]
 	if f == nil {
-		f = &File{t: t, key: key, turn: make(chan struct{}, 1), holders: map[Owner]*holder{}}
+		f = t.newFile(key)
 		t.files[key] = f
 		t.inUse.Add(1)
 	}
 	f.users++
 	f.shared = f.shared || shared && t.cluster != nil
 	return f
+}
+
+func (t *Table) newFile(key Key) *File {
+	return &File{t: t, key: key, turn: make(chan struct{}, 1), holders: map[Owner]*holder{}}
 }
 
 // Leave is the reverse of Join.
@@ -142,9 +148,11 @@ func (t *Table) Held() (n int) {
 // Losses returns how many locks were lost so far.
 func (t *Table) Losses() uint64 { return t.losses.Load() }
 
-// Run reports lost locks, and corrects those that the masters may have wrong, until ctx ends.
+// Run reports lost locks, frees those of ended processes, and corrects those that the masters may have
+// wrong, until ctx ends.
 func (t *Table) Run(ctx context.Context) {
 	for wait.For(ctx, tendEvery) == nil {
+		t.freeExited(ctx)
 		t.mu.Lock()
 		for h := range t.lost() {
 			t.report(h)
@@ -159,6 +167,9 @@ func (t *Table) Run(ctx context.Context) {
 // The others end with the client's session.
 func (t *Table) Close(ctx context.Context) {
 	t.mu.Lock()
+	for _, w := range t.watched {
+		w.close()
+	}
 	all := slices.Collect(maps.Keys(t.unsure))
 	for _, holders := range t.sessions {
 		all = slices.AppendSeq(all, maps.Keys(holders))

@@ -327,7 +327,7 @@ func TestLocksStayInTheMountWithOldMasters(t *testing.T) {
 		if got, err := r.Test(t.Context(), r.fcntl(2, 0, 0, shared)); got != nil || err != nil {
 			t.Errorf("%v is in the way, %v", got, err)
 		}
-		r.is(errors.Join(r.Confirm(t.Context()), r.Release(1, r)), nil)
+		r.is(errors.Join(r.confirm(t.Context()), r.Release(1, r)), nil)
 		r.did("set 1, set 0")
 	})
 }
@@ -376,7 +376,7 @@ func TestLostLocksFenceTheirProgram(t *testing.T) {
 	fence(leader, 0, false)
 	held := r.flock(1, exclusive)
 	held.PID, held.Path = leader, "/run/job.pid"
-	r.is(errors.Join(r.tryLock(held), r.Confirm(t.Context())), nil)
+	r.is(errors.Join(r.tryLock(held), r.confirm(t.Context())), nil)
 	fence(self, 1, false)
 
 	r.expire()
@@ -384,7 +384,7 @@ func TestLostLocksFenceTheirProgram(t *testing.T) {
 		fence(pid, 1, true)
 	}
 	fence(self, 0, false)
-	r.is(r.Confirm(t.Context()), ErrLost)
+	r.is(r.confirm(t.Context()), ErrLost)
 	r.is(r.tryLock(held), ErrLost)
 	r.is(r.tryLock(r.flock(2, shared)), syscall.EAGAIN)
 	if !r.Lost(1) || r.Lost(2) {

@@ -2,7 +2,7 @@ package openfile
 
 import (
 	"errors"
-	"strings"
+	"sync"
 	"sync/atomic"
 
 	gofuse "github.com/hanwen/go-fuse/v2/fuse"
@@ -31,6 +31,17 @@ type Handle struct {
 
 	local local
 	head  head
+
+	lent  sync.RWMutex // read-locked while Table.Matching yields it
+	ended bool
+}
+
+// End releases a descriptor that the kernel has closed.
+func (h *Handle) End() {
+	h.lent.Lock()
+	h.ended = true
+	h.lent.Unlock()
+	h.Ops.Release()
 }
 
 // Ops is what the kinds of nodes do differently with an open file.
@@ -75,10 +86,3 @@ type LockOps interface {
 // ErrOldVersion refuses a lock to a descriptor that cannot move to the newest version.
 var ErrOldVersion error = errs.E(errs.Stale, "", "", errors.New("the descriptor reads an older version of the file than the lock is for")).
 	WithHint("open the file again, or for writing")
-
-// sharedMemory ends the name of the file that SQLite's WAL mode maps, and locks several times for each
-// statement. That works within one mount only, whatever the locks do.
-const sharedMemory = "-shm"
-
-// IsShared reports whether the locks of a file with that name may hold across mounts.
-func IsShared(p string) bool { return !strings.HasSuffix(p, sharedMemory) }

@@ -1,6 +1,7 @@
 package openfile
 
 import (
+	"iter"
 	"log/slog"
 
 	gofuse "github.com/hanwen/go-fuse/v2/fuse"
@@ -73,6 +74,19 @@ func (t *Table) HandOverWriter(h *Handle, out *gofuse.OpenOut) {
 	out.Fh, out.OpenFlags = t.Add(h), gofuse.FOPEN_DIRECT_IO
 }
 
+// Matching yields the open files that match, the newest first. None ends while the caller has it.
+func (t *Table) Matching(match func(*Handle) bool) iter.Seq[*Handle] {
+	return func(yield func(*Handle) bool) {
+		for _, h := range t.All() {
+			h.lent.RLock()
+			more := h.ended || !match(h) || yield(h)
+			if h.lent.RUnlock(); !more {
+				return
+			}
+		}
+	}
+}
+
 // CloseFile lets go of what a handle has opened to read.
 func (t *Table) CloseFile(h *Handle) {
 	if h.head.drop(); h.File == nil {
@@ -86,7 +100,7 @@ func (t *Table) CloseFile(h *Handle) {
 // Close releases what the kernel left open when the mount was cut off.
 func (t *Table) Close() {
 	for _, h := range t.Drain() {
-		h.Ops.Release()
+		h.End()
 	}
 	t.replies.close()
 }

@@ -6,7 +6,6 @@ import (
 
 	"millrace/client"
 	"millrace/fuse/internal/locktable"
-	"millrace/fuse/internal/openfile"
 	"millrace/internal/errs"
 )
 
@@ -103,7 +102,7 @@ func (f *FS) joinObject(o *openFile) (*locktable.File, error) {
 			return nil, err
 		}
 	}
-	return f.Locks.Join(o.LockKey(), inode.Load() != 0 && openfile.IsShared(n.path())), nil
+	return f.Locks.Join(o.LockKey(), inode.Load() != 0), nil
 }
 
 // locksObject reports whether an open file is locked by inode. Its locks stay by

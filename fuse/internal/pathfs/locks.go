@@ -37,7 +37,7 @@ func (o *openFile) JoinLocks() (*locktable.File, error) {
 		f.Through.locked.Add(o.Path(), struct{}{})
 	}
 	v, _ := f.table.state(o.node)
-	return f.Locks.Join(o.LockKey(), (v.Writable || v.draft != nil) && openfile.IsShared(o.Path())), nil
+	return f.Locks.Join(o.LockKey(), v.Writable || v.draft != nil), nil
 }
 
 // isLocked reports whether programs lock a file, or have done so lately.
@@ -111,14 +111,14 @@ func (w *Through) mayBeMisnamed(n *node) bool {
 
 // confirmLocks comes before a commit. It fails the writer unless the file's locks still hold.
 func (w *Through) confirmLocks(d *draft) {
-	if err := w.Locks.Find(d.node.lockKey()).Confirm(w.Req.Life); err != nil {
+	if err := w.Locks.Confirm(w.Req.Life, d.node.lockKey()); err != nil {
 		d.writer.Fail(err)
 	}
 }
 
 // confirmLocksAt comes before the file at a path is renamed, replaced or removed.
 func (w *Through) confirmLocksAt(p string) error {
-	return w.Locks.Find(locktable.Key{Path: p}).Confirm(w.Req.Life)
+	return w.Locks.Confirm(w.Req.Life, locktable.Key{Path: p})
 }
 
 func (o *openFile) CommitToUnlock() gofuse.Status { return o.Fsync() }

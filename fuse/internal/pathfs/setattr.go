@@ -2,6 +2,7 @@ package pathfs
 
 import (
 	"cmp"
+	"strings"
 	"syscall"
 
 	gofuse "github.com/hanwen/go-fuse/v2/fuse"
@@ -10,6 +11,7 @@ import (
 	"millrace/client"
 	"millrace/fuse/internal/fileattr"
 	"millrace/fuse/internal/kernel"
+	"millrace/fuse/internal/locktable"
 	"millrace/fuse/internal/pathlock"
 )
 
@@ -75,6 +77,8 @@ func (w *Through) setAttr(n *node, c client.AttrChange) gofuse.Status {
 		return gofuse.OK
 	case !v.Attr.IsKept():
 		return w.unsupportedAttr(n.path(), c, v.Strict)
+	case v.draft != nil && repeatsWALOwner(n.path(), c, v.draft.writer.Entry()):
+		return gofuse.OK
 	case v.draft == nil && n.removed.Load():
 		w.table.amend(n, c)
 		return gofuse.OK
@@ -95,6 +99,15 @@ func (w *Through) setAttr(n *node, c client.AttrChange) gofuse.Status {
 		return w.refused("setattr", p, err)
 	}
 	return gofuse.OK
+}
+
+// repeatsWALOwner reports whether a change is the fchown(2) with which SQLite opens those files as root,
+// before it locks them. A new version would fail the mount that is writing them. e may be nil.
+func repeatsWALOwner(p string, c client.AttrChange, e *client.Entry) bool {
+	uid, gid := c.UID, c.GID
+	c.UID, c.GID = nil, nil
+	return (strings.HasSuffix(p, locktable.IndexSuffix) || strings.HasSuffix(p, locktable.LogSuffix)) &&
+		c.IsZero() && uid != nil && gid != nil && e != nil && e.Attr.IsKept() && *uid == e.Attr.UID && *gid == e.Attr.GID
 }
 
 // SetXAttr implements dispatch.Changer.

@@ -1,12 +1,16 @@
-// Package procstatus reads from /proc which process a thread belongs to.
+// Package procstatus reads from /proc which process a thread belongs to, and what it is doing.
 package procstatus
 
 import (
+	"context"
 	"fmt"
 	"os"
 	"strconv"
 	"strings"
 	"syscall"
+	"time"
+
+	"millrace/internal/wait"
 )
 
 // ID returns a field of a thread's status, such as Tgid or PPid; 0 if it has none. The error is that
@@ -28,4 +32,24 @@ func Program(thread uint32) string {
 	}
 	group, _ := syscall.Getpgid(int(thread)) // one that has ended makes no further calls
 	return string(name) + strconv.Itoa(group)
+}
+
+// maxSettling bounds the pause after which a thread that has sent a request is expected to sleep.
+const maxSettling = time.Second
+
+// FcntlCommand returns the command of the fcntl(2) in which a thread waits for the caller. That takes the
+// permission to trace it.
+func FcntlCommand(ctx context.Context, thread uint32) (int, error) {
+	for pause := 20 * time.Microsecond; ; pause *= 2 {
+		call, err := os.ReadFile(fmt.Sprintf("/proc/%d/syscall", thread))
+		if err != nil {
+			return 0, err
+		}
+		var number, fd, command uint64
+		if _, err := fmt.Sscan(string(call), &number, &fd, &command); err == nil && number == syscall.SYS_FCNTL {
+			return int(int32(command)), nil
+		} else if string(call) != "running\n" || pause > maxSettling || wait.For(ctx, pause) != nil {
+			return 0, fmt.Errorf("thread %d does not wait in fcntl", thread)
+		}
+	}
 }

@@ -8,7 +8,6 @@ import (
 
 	"millrace/client"
 	"millrace/fuse/internal/locktable"
-	"millrace/fuse/internal/openfile"
 )
 
 // What locks mean in a tree: what their holder sees, and that one who has lost them changes nothing.
@@ -16,7 +15,7 @@ import (
 func (o *openFile) LockKey() locktable.Key { return locktable.Key{Inode: o.node.inode} }
 
 func (o *openFile) JoinLocks() (*locktable.File, error) {
-	return o.fs.Locks.Join(o.LockKey(), openfile.IsShared(o.path)), nil
+	return o.fs.Locks.Join(o.LockKey(), true), nil
 }
 
 func (o *openFile) MoveToNewest(flock bool) gofuse.Status {

@@ -29,6 +29,16 @@ func (t *FS) wasMovedOrRemoved(n *node, e *client.Entry) bool {
 	return t.mayBeMisnamed(n, e.Path) || e.Inode().Links == 0 && t.mayBeMisnamed(n, "")
 }
 
+// nameOf returns the path by which the kernel knows the node of e, whose directories may have been renamed.
+func (t *FS) nameOf(n *node, e *client.Entry) string {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if n.name == e.Path {
+		return n.name
+	}
+	return t.moves.follow(n.name, n.nameSince)
+}
+
 // isGone reports whether a GETATTR has come by a name that the node has lost. One of an open file, or
 // of a directory that was only moved, may have come by a descriptor, for which nothing is repeated.
 func (t *FS) isGone(n *node, known, fresh *client.Entry) bool {

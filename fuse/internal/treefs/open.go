@@ -79,7 +79,7 @@ func (t *FS) hasLostName(n *node, e *client.Entry) bool {
 // enter counts an open of a node, whose newest version e has. It is errs.Stale if lookups have to
 // find another node for that, unless the caller insists.
 func (t *FS) enter(ctx context.Context, n *node, e *client.Entry, by *gofuse.Caller, flags uint32, insist bool) (*openFile, openfile.Reason, error) {
-	o := &openFile{fs: t, node: n, path: n.path(), opener: by.Pid}
+	o := &openFile{fs: t, node: n, path: t.nameOf(n, e), opener: by.Pid}
 	o.Ops, o.Writes, o.Flushes = o, kernel.Writes(flags), e.Inode().RangeLocked || e.Inode().Flocked
 	if o.Writes && !e.Writable {
 		return nil, "", errs.ReadOnly
