@@ -12,6 +12,9 @@ import (
 // gets the invalidation all the same.
 const confirmTimeout = time.Second
 
+// postTimeout bounds the write to the Raft log before that, so that a slow disk takes none of their time.
+const postTimeout = 4 * time.Second
+
 // listedChanges counts the calls of Listed, and how many of them subscribers have confirmed.
 type listedChanges struct{ found, confirmed atomic.Uint64 }
 
@@ -28,10 +31,12 @@ func (s *Service) ConfirmListed(ctx context.Context) {
 	if s.listed.confirmed.Load() >= found {
 		return
 	}
-	soon, cancel := context.WithTimeout(ctx, confirmTimeout)
+	posting, cancel := context.WithTimeout(ctx, postTimeout)
 	defer cancel()
 	// Without the log, the ttl ends what others have cached.
-	if s.Features.UseIfKnown(soon, feature.Notices) == nil && s.postPending(soon) == nil {
+	if s.Features.UseIfKnown(posting, feature.Notices) == nil && s.postPending(posting) == nil {
+		soon, cancel := context.WithTimeout(ctx, confirmTimeout)
+		defer cancel()
 		s.awaitAll(soon, s.Raft.State().Notices.Last())
 	}
 	if ctx.Err() == nil {
