@@ -1384,6 +1384,7 @@ type Inode struct {
 	Unclosed      bool                   `protobuf:"varint,20,opt,name=unclosed,proto3" json:"unclosed,omitempty"`
 	Truncation    uint64                 `protobuf:"varint,21,opt,name=truncation,proto3" json:"truncation,omitempty"`
 	Log           bool                   `protobuf:"varint,22,opt,name=log,proto3" json:"log,omitempty"`
+	Reserved      int64                  `protobuf:"varint,23,opt,name=reserved,proto3" json:"reserved,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1570,6 +1571,13 @@ func (x *Inode) GetLog() bool {
 		return x.Log
 	}
 	return false
+}
+
+func (x *Inode) GetReserved() int64 {
+	if x != nil {
+		return x.Reserved
+	}
+	return 0
 }
 
 // Truncation is an O_TRUNC that was pending when it was made; see cachemaster/tree/truncations.go.
@@ -2218,7 +2226,7 @@ const file_common_proto_rawDesc = "" +
 	"\vdefault_acl\x18\f \x01(\fR\n" +
 	"defaultAcl\x12\x1d\n" +
 	"\n" +
-	"keeps_acls\x18\r \x01(\bR\tkeepsAcls\"\xbb\x04\n" +
+	"keeps_acls\x18\r \x01(\bR\tkeepsAcls\"\xd7\x04\n" +
 	"\x05Inode\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12\x12\n" +
 	"\x04type\x18\x02 \x01(\rR\x04type\x12\x14\n" +
@@ -2246,7 +2254,8 @@ const file_common_proto_rawDesc = "" +
 	"\n" +
 	"truncation\x18\x15 \x01(\x04R\n" +
 	"truncation\x12\x10\n" +
-	"\x03log\x18\x16 \x01(\bR\x03log\"6\n" +
+	"\x03log\x18\x16 \x01(\bR\x03log\x12\x1a\n" +
+	"\breserved\x18\x17 \x01(\x03R\breserved\"6\n" +
 	"\n" +
 	"Truncation\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x18\n" +

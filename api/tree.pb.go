@@ -444,6 +444,126 @@ func (x *CopyUp) GetVersion() *ExtentsRequest {
 	return nil
 }
 
+type FindNextRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Inode         uint64                 `protobuf:"varint,1,opt,name=inode,proto3" json:"inode,omitempty"`
+	Tag           []byte                 `protobuf:"bytes,2,opt,name=tag,proto3" json:"tag,omitempty"`
+	Offset        int64                  `protobuf:"varint,3,opt,name=offset,proto3" json:"offset,omitempty"`
+	Hole          bool                   `protobuf:"varint,4,opt,name=hole,proto3" json:"hole,omitempty"` // else data
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *FindNextRequest) Reset() {
+	*x = FindNextRequest{}
+	mi := &file_tree_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *FindNextRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*FindNextRequest) ProtoMessage() {}
+
+func (x *FindNextRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_tree_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use FindNextRequest.ProtoReflect.Descriptor instead.
+func (*FindNextRequest) Descriptor() ([]byte, []int) {
+	return file_tree_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *FindNextRequest) GetInode() uint64 {
+	if x != nil {
+		return x.Inode
+	}
+	return 0
+}
+
+func (x *FindNextRequest) GetTag() []byte {
+	if x != nil {
+		return x.Tag
+	}
+	return nil
+}
+
+func (x *FindNextRequest) GetOffset() int64 {
+	if x != nil {
+		return x.Offset
+	}
+	return 0
+}
+
+func (x *FindNextRequest) GetHole() bool {
+	if x != nil {
+		return x.Hole
+	}
+	return false
+}
+
+type FindNextReply struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Offset        int64                  `protobuf:"varint,1,opt,name=offset,proto3" json:"offset,omitempty"` // it may lie behind the file's end
+	More          bool                   `protobuf:"varint,2,opt,name=more,proto3" json:"more,omitempty"`     // the search is to go on from there
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *FindNextReply) Reset() {
+	*x = FindNextReply{}
+	mi := &file_tree_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *FindNextReply) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*FindNextReply) ProtoMessage() {}
+
+func (x *FindNextReply) ProtoReflect() protoreflect.Message {
+	mi := &file_tree_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use FindNextReply.ProtoReflect.Descriptor instead.
+func (*FindNextReply) Descriptor() ([]byte, []int) {
+	return file_tree_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *FindNextReply) GetOffset() int64 {
+	if x != nil {
+		return x.Offset
+	}
+	return 0
+}
+
+func (x *FindNextReply) GetMore() bool {
+	if x != nil {
+		return x.More
+	}
+	return false
+}
+
 type TreeSpaceRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Volume        uint64                 `protobuf:"varint,1,opt,name=volume,proto3" json:"volume,omitempty"`
@@ -453,7 +573,7 @@ type TreeSpaceRequest struct {
 
 func (x *TreeSpaceRequest) Reset() {
 	*x = TreeSpaceRequest{}
-	mi := &file_tree_proto_msgTypes[7]
+	mi := &file_tree_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -465,7 +585,7 @@ func (x *TreeSpaceRequest) String() string {
 func (*TreeSpaceRequest) ProtoMessage() {}
 
 func (x *TreeSpaceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tree_proto_msgTypes[7]
+	mi := &file_tree_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -478,7 +598,7 @@ func (x *TreeSpaceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeSpaceRequest.ProtoReflect.Descriptor instead.
 func (*TreeSpaceRequest) Descriptor() ([]byte, []int) {
-	return file_tree_proto_rawDescGZIP(), []int{7}
+	return file_tree_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *TreeSpaceRequest) GetVolume() uint64 {
@@ -500,7 +620,7 @@ type TreeSpaceReply struct {
 
 func (x *TreeSpaceReply) Reset() {
 	*x = TreeSpaceReply{}
-	mi := &file_tree_proto_msgTypes[8]
+	mi := &file_tree_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -512,7 +632,7 @@ func (x *TreeSpaceReply) String() string {
 func (*TreeSpaceReply) ProtoMessage() {}
 
 func (x *TreeSpaceReply) ProtoReflect() protoreflect.Message {
-	mi := &file_tree_proto_msgTypes[8]
+	mi := &file_tree_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -525,7 +645,7 @@ func (x *TreeSpaceReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeSpaceReply.ProtoReflect.Descriptor instead.
 func (*TreeSpaceReply) Descriptor() ([]byte, []int) {
-	return file_tree_proto_rawDescGZIP(), []int{8}
+	return file_tree_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *TreeSpaceReply) GetUsedBytes() int64 {
@@ -565,7 +685,7 @@ type ListKeptRequest struct {
 
 func (x *ListKeptRequest) Reset() {
 	*x = ListKeptRequest{}
-	mi := &file_tree_proto_msgTypes[9]
+	mi := &file_tree_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -577,7 +697,7 @@ func (x *ListKeptRequest) String() string {
 func (*ListKeptRequest) ProtoMessage() {}
 
 func (x *ListKeptRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tree_proto_msgTypes[9]
+	mi := &file_tree_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -590,7 +710,7 @@ func (x *ListKeptRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListKeptRequest.ProtoReflect.Descriptor instead.
 func (*ListKeptRequest) Descriptor() ([]byte, []int) {
-	return file_tree_proto_rawDescGZIP(), []int{9}
+	return file_tree_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *ListKeptRequest) GetAfter() uint64 {
@@ -609,7 +729,7 @@ type ListKeptReply struct {
 
 func (x *ListKeptReply) Reset() {
 	*x = ListKeptReply{}
-	mi := &file_tree_proto_msgTypes[10]
+	mi := &file_tree_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -621,7 +741,7 @@ func (x *ListKeptReply) String() string {
 func (*ListKeptReply) ProtoMessage() {}
 
 func (x *ListKeptReply) ProtoReflect() protoreflect.Message {
-	mi := &file_tree_proto_msgTypes[10]
+	mi := &file_tree_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -634,7 +754,7 @@ func (x *ListKeptReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListKeptReply.ProtoReflect.Descriptor instead.
 func (*ListKeptReply) Descriptor() ([]byte, []int) {
-	return file_tree_proto_rawDescGZIP(), []int{10}
+	return file_tree_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *ListKeptReply) GetKept() []*KeptVersion {
@@ -658,7 +778,7 @@ type KeptVersion struct {
 
 func (x *KeptVersion) Reset() {
 	*x = KeptVersion{}
-	mi := &file_tree_proto_msgTypes[11]
+	mi := &file_tree_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -670,7 +790,7 @@ func (x *KeptVersion) String() string {
 func (*KeptVersion) ProtoMessage() {}
 
 func (x *KeptVersion) ProtoReflect() protoreflect.Message {
-	mi := &file_tree_proto_msgTypes[11]
+	mi := &file_tree_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -683,7 +803,7 @@ func (x *KeptVersion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeptVersion.ProtoReflect.Descriptor instead.
 func (*KeptVersion) Descriptor() ([]byte, []int) {
-	return file_tree_proto_rawDescGZIP(), []int{11}
+	return file_tree_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *KeptVersion) GetId() uint64 {
@@ -730,7 +850,7 @@ type DiscardKeptRequest struct {
 
 func (x *DiscardKeptRequest) Reset() {
 	*x = DiscardKeptRequest{}
-	mi := &file_tree_proto_msgTypes[12]
+	mi := &file_tree_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -742,7 +862,7 @@ func (x *DiscardKeptRequest) String() string {
 func (*DiscardKeptRequest) ProtoMessage() {}
 
 func (x *DiscardKeptRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tree_proto_msgTypes[12]
+	mi := &file_tree_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -755,7 +875,7 @@ func (x *DiscardKeptRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiscardKeptRequest.ProtoReflect.Descriptor instead.
 func (*DiscardKeptRequest) Descriptor() ([]byte, []int) {
-	return file_tree_proto_rawDescGZIP(), []int{12}
+	return file_tree_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *DiscardKeptRequest) GetId() uint64 {
@@ -773,7 +893,7 @@ type DiscardKeptReply struct {
 
 func (x *DiscardKeptReply) Reset() {
 	*x = DiscardKeptReply{}
-	mi := &file_tree_proto_msgTypes[13]
+	mi := &file_tree_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -785,7 +905,7 @@ func (x *DiscardKeptReply) String() string {
 func (*DiscardKeptReply) ProtoMessage() {}
 
 func (x *DiscardKeptReply) ProtoReflect() protoreflect.Message {
-	mi := &file_tree_proto_msgTypes[13]
+	mi := &file_tree_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -798,7 +918,7 @@ func (x *DiscardKeptReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiscardKeptReply.ProtoReflect.Descriptor instead.
 func (*DiscardKeptReply) Descriptor() ([]byte, []int) {
-	return file_tree_proto_rawDescGZIP(), []int{13}
+	return file_tree_proto_rawDescGZIP(), []int{15}
 }
 
 type AcquireRequest struct {
@@ -811,7 +931,7 @@ type AcquireRequest struct {
 
 func (x *AcquireRequest) Reset() {
 	*x = AcquireRequest{}
-	mi := &file_tree_proto_msgTypes[14]
+	mi := &file_tree_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -823,7 +943,7 @@ func (x *AcquireRequest) String() string {
 func (*AcquireRequest) ProtoMessage() {}
 
 func (x *AcquireRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tree_proto_msgTypes[14]
+	mi := &file_tree_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -836,7 +956,7 @@ func (x *AcquireRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcquireRequest.ProtoReflect.Descriptor instead.
 func (*AcquireRequest) Descriptor() ([]byte, []int) {
-	return file_tree_proto_rawDescGZIP(), []int{14}
+	return file_tree_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *AcquireRequest) GetWorker() string {
@@ -862,7 +982,7 @@ type AcquireReply struct {
 
 func (x *AcquireReply) Reset() {
 	*x = AcquireReply{}
-	mi := &file_tree_proto_msgTypes[15]
+	mi := &file_tree_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -874,7 +994,7 @@ func (x *AcquireReply) String() string {
 func (*AcquireReply) ProtoMessage() {}
 
 func (x *AcquireReply) ProtoReflect() protoreflect.Message {
-	mi := &file_tree_proto_msgTypes[15]
+	mi := &file_tree_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -887,7 +1007,7 @@ func (x *AcquireReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcquireReply.ProtoReflect.Descriptor instead.
 func (*AcquireReply) Descriptor() ([]byte, []int) {
-	return file_tree_proto_rawDescGZIP(), []int{15}
+	return file_tree_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *AcquireReply) GetSession() uint64 {
@@ -908,7 +1028,7 @@ type RenewRequest struct {
 
 func (x *RenewRequest) Reset() {
 	*x = RenewRequest{}
-	mi := &file_tree_proto_msgTypes[16]
+	mi := &file_tree_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -920,7 +1040,7 @@ func (x *RenewRequest) String() string {
 func (*RenewRequest) ProtoMessage() {}
 
 func (x *RenewRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tree_proto_msgTypes[16]
+	mi := &file_tree_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -933,7 +1053,7 @@ func (x *RenewRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenewRequest.ProtoReflect.Descriptor instead.
 func (*RenewRequest) Descriptor() ([]byte, []int) {
-	return file_tree_proto_rawDescGZIP(), []int{16}
+	return file_tree_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *RenewRequest) GetSession() uint64 {
@@ -973,7 +1093,7 @@ type RenewReply struct {
 
 func (x *RenewReply) Reset() {
 	*x = RenewReply{}
-	mi := &file_tree_proto_msgTypes[17]
+	mi := &file_tree_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -985,7 +1105,7 @@ func (x *RenewReply) String() string {
 func (*RenewReply) ProtoMessage() {}
 
 func (x *RenewReply) ProtoReflect() protoreflect.Message {
-	mi := &file_tree_proto_msgTypes[17]
+	mi := &file_tree_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -998,7 +1118,7 @@ func (x *RenewReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenewReply.ProtoReflect.Descriptor instead.
 func (*RenewReply) Descriptor() ([]byte, []int) {
-	return file_tree_proto_rawDescGZIP(), []int{17}
+	return file_tree_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *RenewReply) GetExpired() bool {
@@ -1063,7 +1183,7 @@ type PendingTruncation struct {
 
 func (x *PendingTruncation) Reset() {
 	*x = PendingTruncation{}
-	mi := &file_tree_proto_msgTypes[18]
+	mi := &file_tree_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1075,7 +1195,7 @@ func (x *PendingTruncation) String() string {
 func (*PendingTruncation) ProtoMessage() {}
 
 func (x *PendingTruncation) ProtoReflect() protoreflect.Message {
-	mi := &file_tree_proto_msgTypes[18]
+	mi := &file_tree_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1088,7 +1208,7 @@ func (x *PendingTruncation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PendingTruncation.ProtoReflect.Descriptor instead.
 func (*PendingTruncation) Descriptor() ([]byte, []int) {
-	return file_tree_proto_rawDescGZIP(), []int{18}
+	return file_tree_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *PendingTruncation) GetVolume() uint64 {
@@ -1128,7 +1248,7 @@ type ReleaseRequest struct {
 
 func (x *ReleaseRequest) Reset() {
 	*x = ReleaseRequest{}
-	mi := &file_tree_proto_msgTypes[19]
+	mi := &file_tree_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1140,7 +1260,7 @@ func (x *ReleaseRequest) String() string {
 func (*ReleaseRequest) ProtoMessage() {}
 
 func (x *ReleaseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tree_proto_msgTypes[19]
+	mi := &file_tree_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1153,7 +1273,7 @@ func (x *ReleaseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseRequest.ProtoReflect.Descriptor instead.
 func (*ReleaseRequest) Descriptor() ([]byte, []int) {
-	return file_tree_proto_rawDescGZIP(), []int{19}
+	return file_tree_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *ReleaseRequest) GetSession() uint64 {
@@ -1171,7 +1291,7 @@ type ReleaseReply struct {
 
 func (x *ReleaseReply) Reset() {
 	*x = ReleaseReply{}
-	mi := &file_tree_proto_msgTypes[20]
+	mi := &file_tree_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1183,7 +1303,7 @@ func (x *ReleaseReply) String() string {
 func (*ReleaseReply) ProtoMessage() {}
 
 func (x *ReleaseReply) ProtoReflect() protoreflect.Message {
-	mi := &file_tree_proto_msgTypes[20]
+	mi := &file_tree_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1196,7 +1316,7 @@ func (x *ReleaseReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseReply.ProtoReflect.Descriptor instead.
 func (*ReleaseReply) Descriptor() ([]byte, []int) {
-	return file_tree_proto_rawDescGZIP(), []int{20}
+	return file_tree_proto_rawDescGZIP(), []int{22}
 }
 
 type ChangeSegmentsRequest struct {
@@ -1210,7 +1330,7 @@ type ChangeSegmentsRequest struct {
 
 func (x *ChangeSegmentsRequest) Reset() {
 	*x = ChangeSegmentsRequest{}
-	mi := &file_tree_proto_msgTypes[21]
+	mi := &file_tree_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1222,7 +1342,7 @@ func (x *ChangeSegmentsRequest) String() string {
 func (*ChangeSegmentsRequest) ProtoMessage() {}
 
 func (x *ChangeSegmentsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tree_proto_msgTypes[21]
+	mi := &file_tree_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1235,7 +1355,7 @@ func (x *ChangeSegmentsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeSegmentsRequest.ProtoReflect.Descriptor instead.
 func (*ChangeSegmentsRequest) Descriptor() ([]byte, []int) {
-	return file_tree_proto_rawDescGZIP(), []int{21}
+	return file_tree_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *ChangeSegmentsRequest) GetOp() *TreeOp {
@@ -1269,7 +1389,7 @@ type ChangeSegmentsReply struct {
 
 func (x *ChangeSegmentsReply) Reset() {
 	*x = ChangeSegmentsReply{}
-	mi := &file_tree_proto_msgTypes[22]
+	mi := &file_tree_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1281,7 +1401,7 @@ func (x *ChangeSegmentsReply) String() string {
 func (*ChangeSegmentsReply) ProtoMessage() {}
 
 func (x *ChangeSegmentsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_tree_proto_msgTypes[22]
+	mi := &file_tree_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1294,7 +1414,7 @@ func (x *ChangeSegmentsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeSegmentsReply.ProtoReflect.Descriptor instead.
 func (*ChangeSegmentsReply) Descriptor() ([]byte, []int) {
-	return file_tree_proto_rawDescGZIP(), []int{22}
+	return file_tree_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *ChangeSegmentsReply) GetExpired() bool {
@@ -1323,7 +1443,7 @@ type TreeCommitRequest struct {
 
 func (x *TreeCommitRequest) Reset() {
 	*x = TreeCommitRequest{}
-	mi := &file_tree_proto_msgTypes[23]
+	mi := &file_tree_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1335,7 +1455,7 @@ func (x *TreeCommitRequest) String() string {
 func (*TreeCommitRequest) ProtoMessage() {}
 
 func (x *TreeCommitRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tree_proto_msgTypes[23]
+	mi := &file_tree_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1348,7 +1468,7 @@ func (x *TreeCommitRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeCommitRequest.ProtoReflect.Descriptor instead.
 func (*TreeCommitRequest) Descriptor() ([]byte, []int) {
-	return file_tree_proto_rawDescGZIP(), []int{23}
+	return file_tree_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *TreeCommitRequest) GetOp() *TreeOp {
@@ -1399,7 +1519,7 @@ type ExtentsRequest struct {
 
 func (x *ExtentsRequest) Reset() {
 	*x = ExtentsRequest{}
-	mi := &file_tree_proto_msgTypes[24]
+	mi := &file_tree_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1411,7 +1531,7 @@ func (x *ExtentsRequest) String() string {
 func (*ExtentsRequest) ProtoMessage() {}
 
 func (x *ExtentsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tree_proto_msgTypes[24]
+	mi := &file_tree_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1424,7 +1544,7 @@ func (x *ExtentsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExtentsRequest.ProtoReflect.Descriptor instead.
 func (*ExtentsRequest) Descriptor() ([]byte, []int) {
-	return file_tree_proto_rawDescGZIP(), []int{24}
+	return file_tree_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *ExtentsRequest) GetVolume() uint64 {
@@ -1504,6 +1624,10 @@ type ExtentsReply struct {
 	Places  map[uint64]*SegmentPlaces `protobuf:"bytes,3,rep,name=places,proto3" json:"places,omitempty" protobuf_key:"varint,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"` // by segment
 	Headers map[string][]byte         `protobuf:"bytes,4,rep,name=headers,proto3" json:"headers,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	MtimeNs int64                     `protobuf:"varint,5,opt,name=mtime_ns,json=mtimeNs,proto3" json:"mtime_ns,omitempty"` // with headers
+	// By these a worker decides how to cache the version:
+	Holes    int64  `protobuf:"varint,8,opt,name=holes,proto3" json:"holes,omitempty"`                             // of the whole file, in bytes
+	EditedMs *int64 `protobuf:"varint,9,opt,name=edited_ms,json=editedMs,proto3,oneof" json:"edited_ms,omitempty"` // how long ago it was changed, if it is edited or unclosed
+	Since    uint64 `protobuf:"varint,10,opt,name=since,proto3" json:"since,omitempty"`                            // as in TreeContent
 	// Under write-back, and in snapshots of objects:
 	Object        *StoredObject `protobuf:"bytes,6,opt,name=object,proto3" json:"object,omitempty"`        // the version has no extents: its bytes are the first ones of this object
 	Rewriting     bool          `protobuf:"varint,7,opt,name=rewriting,proto3" json:"rewriting,omitempty"` // that is being stored anew with the same bytes, so its tag may be outdated
@@ -1513,7 +1637,7 @@ type ExtentsReply struct {
 
 func (x *ExtentsReply) Reset() {
 	*x = ExtentsReply{}
-	mi := &file_tree_proto_msgTypes[25]
+	mi := &file_tree_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1525,7 +1649,7 @@ func (x *ExtentsReply) String() string {
 func (*ExtentsReply) ProtoMessage() {}
 
 func (x *ExtentsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_tree_proto_msgTypes[25]
+	mi := &file_tree_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1538,7 +1662,7 @@ func (x *ExtentsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExtentsReply.ProtoReflect.Descriptor instead.
 func (*ExtentsReply) Descriptor() ([]byte, []int) {
-	return file_tree_proto_rawDescGZIP(), []int{25}
+	return file_tree_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *ExtentsReply) GetExtents() []*TreeExtent {
@@ -1576,6 +1700,27 @@ func (x *ExtentsReply) GetMtimeNs() int64 {
 	return 0
 }
 
+func (x *ExtentsReply) GetHoles() int64 {
+	if x != nil {
+		return x.Holes
+	}
+	return 0
+}
+
+func (x *ExtentsReply) GetEditedMs() int64 {
+	if x != nil && x.EditedMs != nil {
+		return *x.EditedMs
+	}
+	return 0
+}
+
+func (x *ExtentsReply) GetSince() uint64 {
+	if x != nil {
+		return x.Since
+	}
+	return 0
+}
+
 func (x *ExtentsReply) GetObject() *StoredObject {
 	if x != nil {
 		return x.Object
@@ -1600,7 +1745,7 @@ type StatFileRequest struct {
 
 func (x *StatFileRequest) Reset() {
 	*x = StatFileRequest{}
-	mi := &file_tree_proto_msgTypes[26]
+	mi := &file_tree_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1612,7 +1757,7 @@ func (x *StatFileRequest) String() string {
 func (*StatFileRequest) ProtoMessage() {}
 
 func (x *StatFileRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tree_proto_msgTypes[26]
+	mi := &file_tree_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1625,7 +1770,7 @@ func (x *StatFileRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatFileRequest.ProtoReflect.Descriptor instead.
 func (*StatFileRequest) Descriptor() ([]byte, []int) {
-	return file_tree_proto_rawDescGZIP(), []int{26}
+	return file_tree_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *StatFileRequest) GetVolume() uint64 {
@@ -1675,7 +1820,15 @@ const file_tree_proto_rawDesc = "" +
 	"\x04full\x18\x05 \x01(\bR\x04full\"U\n" +
 	"\x06CopyUp\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x125\n" +
-	"\aversion\x18\x02 \x01(\v2\x1b.millrace.v1.ExtentsRequestR\aversion\"*\n" +
+	"\aversion\x18\x02 \x01(\v2\x1b.millrace.v1.ExtentsRequestR\aversion\"e\n" +
+	"\x0fFindNextRequest\x12\x14\n" +
+	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x10\n" +
+	"\x03tag\x18\x02 \x01(\fR\x03tag\x12\x16\n" +
+	"\x06offset\x18\x03 \x01(\x03R\x06offset\x12\x12\n" +
+	"\x04hole\x18\x04 \x01(\bR\x04hole\";\n" +
+	"\rFindNextReply\x12\x16\n" +
+	"\x06offset\x18\x01 \x01(\x03R\x06offset\x12\x12\n" +
+	"\x04more\x18\x02 \x01(\bR\x04more\"*\n" +
 	"\x10TreeSpaceRequest\x12\x16\n" +
 	"\x06volume\x18\x01 \x01(\x04R\x06volume\"\x90\x01\n" +
 	"\x0eTreeSpaceReply\x12\x1d\n" +
@@ -1755,13 +1908,17 @@ const file_tree_proto_rawDesc = "" +
 	"\x06rights\x18\b \x01(\v2\x13.millrace.v1.RightsR\x06rights\x12!\n" +
 	"\fwith_headers\x18\t \x01(\bR\vwithHeaders\x12\x14\n" +
 	"\x05inode\x18\n" +
-	" \x01(\x04R\x05inode\"\xd3\x03\n" +
+	" \x01(\x04R\x05inode\"\xaf\x04\n" +
 	"\fExtentsReply\x121\n" +
 	"\aextents\x18\x01 \x03(\v2\x17.millrace.v1.TreeExtentR\aextents\x12\x10\n" +
 	"\x03end\x18\x02 \x01(\x03R\x03end\x12=\n" +
 	"\x06places\x18\x03 \x03(\v2%.millrace.v1.ExtentsReply.PlacesEntryR\x06places\x12@\n" +
 	"\aheaders\x18\x04 \x03(\v2&.millrace.v1.ExtentsReply.HeadersEntryR\aheaders\x12\x19\n" +
-	"\bmtime_ns\x18\x05 \x01(\x03R\amtimeNs\x121\n" +
+	"\bmtime_ns\x18\x05 \x01(\x03R\amtimeNs\x12\x14\n" +
+	"\x05holes\x18\b \x01(\x03R\x05holes\x12 \n" +
+	"\tedited_ms\x18\t \x01(\x03H\x00R\beditedMs\x88\x01\x01\x12\x14\n" +
+	"\x05since\x18\n" +
+	" \x01(\x04R\x05since\x121\n" +
 	"\x06object\x18\x06 \x01(\v2\x19.millrace.v1.StoredObjectR\x06object\x12\x1c\n" +
 	"\trewriting\x18\a \x01(\bR\trewriting\x1aU\n" +
 	"\vPlacesEntry\x12\x10\n" +
@@ -1769,15 +1926,18 @@ const file_tree_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\v2\x1a.millrace.v1.SegmentPlacesR\x05value:\x028\x01\x1a:\n" +
 	"\fHeadersEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01\"=\n" +
+	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01B\f\n" +
+	"\n" +
+	"_edited_ms\"=\n" +
 	"\x0fStatFileRequest\x12\x16\n" +
 	"\x06volume\x18\x01 \x01(\x04R\x06volume\x12\x12\n" +
-	"\x04path\x18\x02 \x01(\fR\x04path2\x84\x04\n" +
+	"\x04path\x18\x02 \x01(\fR\x04path2\xca\x04\n" +
 	"\vTreeService\x12F\n" +
 	"\x06Lookup\x12\x1e.millrace.v1.TreeLookupRequest\x1a\x1c.millrace.v1.TreeLookupReply\x12I\n" +
 	"\aReadDir\x12\x1f.millrace.v1.TreeReadDirRequest\x1a\x1d.millrace.v1.TreeReadDirReply\x12K\n" +
 	"\vInodeXattrs\x12\x1e.millrace.v1.TreeLookupRequest\x1a\x1c.millrace.v1.TreeXattrsReply\x12;\n" +
-	"\x06Change\x12\x13.millrace.v1.TreeOp\x1a\x1c.millrace.v1.TreeChangeReply\x12C\n" +
+	"\x06Change\x12\x13.millrace.v1.TreeOp\x1a\x1c.millrace.v1.TreeChangeReply\x12D\n" +
+	"\bFindNext\x12\x1c.millrace.v1.FindNextRequest\x1a\x1a.millrace.v1.FindNextReply\x12C\n" +
 	"\x05Space\x12\x1d.millrace.v1.TreeSpaceRequest\x1a\x1b.millrace.v1.TreeSpaceReply\x12D\n" +
 	"\bListKept\x12\x1c.millrace.v1.ListKeptRequest\x1a\x1a.millrace.v1.ListKeptReply\x12M\n" +
 	"\vDiscardKept\x12\x1f.millrace.v1.DiscardKeptRequest\x1a\x1d.millrace.v1.DiscardKeptReply2\xd3\x01\n" +
@@ -1803,7 +1963,7 @@ func file_tree_proto_rawDescGZIP() []byte {
 	return file_tree_proto_rawDescData
 }
 
-var file_tree_proto_msgTypes = make([]protoimpl.MessageInfo, 29)
+var file_tree_proto_msgTypes = make([]protoimpl.MessageInfo, 31)
 var file_tree_proto_goTypes = []any{
 	(*TreeLookupRequest)(nil),     // 0: millrace.v1.TreeLookupRequest
 	(*TreeLookupReply)(nil),       // 1: millrace.v1.TreeLookupReply
@@ -1812,88 +1972,92 @@ var file_tree_proto_goTypes = []any{
 	(*TreeXattrsReply)(nil),       // 4: millrace.v1.TreeXattrsReply
 	(*TreeChangeReply)(nil),       // 5: millrace.v1.TreeChangeReply
 	(*CopyUp)(nil),                // 6: millrace.v1.CopyUp
-	(*TreeSpaceRequest)(nil),      // 7: millrace.v1.TreeSpaceRequest
-	(*TreeSpaceReply)(nil),        // 8: millrace.v1.TreeSpaceReply
-	(*ListKeptRequest)(nil),       // 9: millrace.v1.ListKeptRequest
-	(*ListKeptReply)(nil),         // 10: millrace.v1.ListKeptReply
-	(*KeptVersion)(nil),           // 11: millrace.v1.KeptVersion
-	(*DiscardKeptRequest)(nil),    // 12: millrace.v1.DiscardKeptRequest
-	(*DiscardKeptReply)(nil),      // 13: millrace.v1.DiscardKeptReply
-	(*AcquireRequest)(nil),        // 14: millrace.v1.AcquireRequest
-	(*AcquireReply)(nil),          // 15: millrace.v1.AcquireReply
-	(*RenewRequest)(nil),          // 16: millrace.v1.RenewRequest
-	(*RenewReply)(nil),            // 17: millrace.v1.RenewReply
-	(*PendingTruncation)(nil),     // 18: millrace.v1.PendingTruncation
-	(*ReleaseRequest)(nil),        // 19: millrace.v1.ReleaseRequest
-	(*ReleaseReply)(nil),          // 20: millrace.v1.ReleaseReply
-	(*ChangeSegmentsRequest)(nil), // 21: millrace.v1.ChangeSegmentsRequest
-	(*ChangeSegmentsReply)(nil),   // 22: millrace.v1.ChangeSegmentsReply
-	(*TreeCommitRequest)(nil),     // 23: millrace.v1.TreeCommitRequest
-	(*ExtentsRequest)(nil),        // 24: millrace.v1.ExtentsRequest
-	(*ExtentsReply)(nil),          // 25: millrace.v1.ExtentsReply
-	(*StatFileRequest)(nil),       // 26: millrace.v1.StatFileRequest
-	nil,                           // 27: millrace.v1.ExtentsReply.PlacesEntry
-	nil,                           // 28: millrace.v1.ExtentsReply.HeadersEntry
-	(*Entry)(nil),                 // 29: millrace.v1.Entry
-	(*Xattr)(nil),                 // 30: millrace.v1.Xattr
-	(*DiskReport)(nil),            // 31: millrace.v1.DiskReport
-	(*TreeOp)(nil),                // 32: millrace.v1.TreeOp
-	(*SegmentPlaces)(nil),         // 33: millrace.v1.SegmentPlaces
-	(*Rights)(nil),                // 34: millrace.v1.Rights
-	(*TreeExtent)(nil),            // 35: millrace.v1.TreeExtent
-	(*StoredObject)(nil),          // 36: millrace.v1.StoredObject
+	(*FindNextRequest)(nil),       // 7: millrace.v1.FindNextRequest
+	(*FindNextReply)(nil),         // 8: millrace.v1.FindNextReply
+	(*TreeSpaceRequest)(nil),      // 9: millrace.v1.TreeSpaceRequest
+	(*TreeSpaceReply)(nil),        // 10: millrace.v1.TreeSpaceReply
+	(*ListKeptRequest)(nil),       // 11: millrace.v1.ListKeptRequest
+	(*ListKeptReply)(nil),         // 12: millrace.v1.ListKeptReply
+	(*KeptVersion)(nil),           // 13: millrace.v1.KeptVersion
+	(*DiscardKeptRequest)(nil),    // 14: millrace.v1.DiscardKeptRequest
+	(*DiscardKeptReply)(nil),      // 15: millrace.v1.DiscardKeptReply
+	(*AcquireRequest)(nil),        // 16: millrace.v1.AcquireRequest
+	(*AcquireReply)(nil),          // 17: millrace.v1.AcquireReply
+	(*RenewRequest)(nil),          // 18: millrace.v1.RenewRequest
+	(*RenewReply)(nil),            // 19: millrace.v1.RenewReply
+	(*PendingTruncation)(nil),     // 20: millrace.v1.PendingTruncation
+	(*ReleaseRequest)(nil),        // 21: millrace.v1.ReleaseRequest
+	(*ReleaseReply)(nil),          // 22: millrace.v1.ReleaseReply
+	(*ChangeSegmentsRequest)(nil), // 23: millrace.v1.ChangeSegmentsRequest
+	(*ChangeSegmentsReply)(nil),   // 24: millrace.v1.ChangeSegmentsReply
+	(*TreeCommitRequest)(nil),     // 25: millrace.v1.TreeCommitRequest
+	(*ExtentsRequest)(nil),        // 26: millrace.v1.ExtentsRequest
+	(*ExtentsReply)(nil),          // 27: millrace.v1.ExtentsReply
+	(*StatFileRequest)(nil),       // 28: millrace.v1.StatFileRequest
+	nil,                           // 29: millrace.v1.ExtentsReply.PlacesEntry
+	nil,                           // 30: millrace.v1.ExtentsReply.HeadersEntry
+	(*Entry)(nil),                 // 31: millrace.v1.Entry
+	(*Xattr)(nil),                 // 32: millrace.v1.Xattr
+	(*DiskReport)(nil),            // 33: millrace.v1.DiskReport
+	(*TreeOp)(nil),                // 34: millrace.v1.TreeOp
+	(*SegmentPlaces)(nil),         // 35: millrace.v1.SegmentPlaces
+	(*Rights)(nil),                // 36: millrace.v1.Rights
+	(*TreeExtent)(nil),            // 37: millrace.v1.TreeExtent
+	(*StoredObject)(nil),          // 38: millrace.v1.StoredObject
 }
 var file_tree_proto_depIdxs = []int32{
-	29, // 0: millrace.v1.TreeLookupReply.entry:type_name -> millrace.v1.Entry
-	29, // 1: millrace.v1.TreeReadDirReply.entries:type_name -> millrace.v1.Entry
-	30, // 2: millrace.v1.TreeXattrsReply.xattrs:type_name -> millrace.v1.Xattr
-	29, // 3: millrace.v1.TreeChangeReply.entry:type_name -> millrace.v1.Entry
+	31, // 0: millrace.v1.TreeLookupReply.entry:type_name -> millrace.v1.Entry
+	31, // 1: millrace.v1.TreeReadDirReply.entries:type_name -> millrace.v1.Entry
+	32, // 2: millrace.v1.TreeXattrsReply.xattrs:type_name -> millrace.v1.Xattr
+	31, // 3: millrace.v1.TreeChangeReply.entry:type_name -> millrace.v1.Entry
 	6,  // 4: millrace.v1.TreeChangeReply.copy_up:type_name -> millrace.v1.CopyUp
-	24, // 5: millrace.v1.CopyUp.version:type_name -> millrace.v1.ExtentsRequest
-	11, // 6: millrace.v1.ListKeptReply.kept:type_name -> millrace.v1.KeptVersion
-	29, // 7: millrace.v1.KeptVersion.entry:type_name -> millrace.v1.Entry
-	31, // 8: millrace.v1.RenewRequest.disk:type_name -> millrace.v1.DiskReport
-	18, // 9: millrace.v1.RenewReply.truncations:type_name -> millrace.v1.PendingTruncation
-	32, // 10: millrace.v1.ChangeSegmentsRequest.op:type_name -> millrace.v1.TreeOp
-	33, // 11: millrace.v1.ChangeSegmentsReply.allocated:type_name -> millrace.v1.SegmentPlaces
-	32, // 12: millrace.v1.TreeCommitRequest.op:type_name -> millrace.v1.TreeOp
-	34, // 13: millrace.v1.TreeCommitRequest.rights:type_name -> millrace.v1.Rights
-	34, // 14: millrace.v1.ExtentsRequest.rights:type_name -> millrace.v1.Rights
-	35, // 15: millrace.v1.ExtentsReply.extents:type_name -> millrace.v1.TreeExtent
-	27, // 16: millrace.v1.ExtentsReply.places:type_name -> millrace.v1.ExtentsReply.PlacesEntry
-	28, // 17: millrace.v1.ExtentsReply.headers:type_name -> millrace.v1.ExtentsReply.HeadersEntry
-	36, // 18: millrace.v1.ExtentsReply.object:type_name -> millrace.v1.StoredObject
-	33, // 19: millrace.v1.ExtentsReply.PlacesEntry.value:type_name -> millrace.v1.SegmentPlaces
+	26, // 5: millrace.v1.CopyUp.version:type_name -> millrace.v1.ExtentsRequest
+	13, // 6: millrace.v1.ListKeptReply.kept:type_name -> millrace.v1.KeptVersion
+	31, // 7: millrace.v1.KeptVersion.entry:type_name -> millrace.v1.Entry
+	33, // 8: millrace.v1.RenewRequest.disk:type_name -> millrace.v1.DiskReport
+	20, // 9: millrace.v1.RenewReply.truncations:type_name -> millrace.v1.PendingTruncation
+	34, // 10: millrace.v1.ChangeSegmentsRequest.op:type_name -> millrace.v1.TreeOp
+	35, // 11: millrace.v1.ChangeSegmentsReply.allocated:type_name -> millrace.v1.SegmentPlaces
+	34, // 12: millrace.v1.TreeCommitRequest.op:type_name -> millrace.v1.TreeOp
+	36, // 13: millrace.v1.TreeCommitRequest.rights:type_name -> millrace.v1.Rights
+	36, // 14: millrace.v1.ExtentsRequest.rights:type_name -> millrace.v1.Rights
+	37, // 15: millrace.v1.ExtentsReply.extents:type_name -> millrace.v1.TreeExtent
+	29, // 16: millrace.v1.ExtentsReply.places:type_name -> millrace.v1.ExtentsReply.PlacesEntry
+	30, // 17: millrace.v1.ExtentsReply.headers:type_name -> millrace.v1.ExtentsReply.HeadersEntry
+	38, // 18: millrace.v1.ExtentsReply.object:type_name -> millrace.v1.StoredObject
+	35, // 19: millrace.v1.ExtentsReply.PlacesEntry.value:type_name -> millrace.v1.SegmentPlaces
 	0,  // 20: millrace.v1.TreeService.Lookup:input_type -> millrace.v1.TreeLookupRequest
 	2,  // 21: millrace.v1.TreeService.ReadDir:input_type -> millrace.v1.TreeReadDirRequest
 	0,  // 22: millrace.v1.TreeService.InodeXattrs:input_type -> millrace.v1.TreeLookupRequest
-	32, // 23: millrace.v1.TreeService.Change:input_type -> millrace.v1.TreeOp
-	7,  // 24: millrace.v1.TreeService.Space:input_type -> millrace.v1.TreeSpaceRequest
-	9,  // 25: millrace.v1.TreeService.ListKept:input_type -> millrace.v1.ListKeptRequest
-	12, // 26: millrace.v1.TreeService.DiscardKept:input_type -> millrace.v1.DiscardKeptRequest
-	14, // 27: millrace.v1.SessionService.Acquire:input_type -> millrace.v1.AcquireRequest
-	16, // 28: millrace.v1.SessionService.Renew:input_type -> millrace.v1.RenewRequest
-	19, // 29: millrace.v1.SessionService.Release:input_type -> millrace.v1.ReleaseRequest
-	21, // 30: millrace.v1.SegmentService.ChangeSegments:input_type -> millrace.v1.ChangeSegmentsRequest
-	23, // 31: millrace.v1.SegmentService.Commit:input_type -> millrace.v1.TreeCommitRequest
-	24, // 32: millrace.v1.SegmentService.Extents:input_type -> millrace.v1.ExtentsRequest
-	26, // 33: millrace.v1.SegmentService.StatFile:input_type -> millrace.v1.StatFileRequest
-	1,  // 34: millrace.v1.TreeService.Lookup:output_type -> millrace.v1.TreeLookupReply
-	3,  // 35: millrace.v1.TreeService.ReadDir:output_type -> millrace.v1.TreeReadDirReply
-	4,  // 36: millrace.v1.TreeService.InodeXattrs:output_type -> millrace.v1.TreeXattrsReply
-	5,  // 37: millrace.v1.TreeService.Change:output_type -> millrace.v1.TreeChangeReply
-	8,  // 38: millrace.v1.TreeService.Space:output_type -> millrace.v1.TreeSpaceReply
-	10, // 39: millrace.v1.TreeService.ListKept:output_type -> millrace.v1.ListKeptReply
-	13, // 40: millrace.v1.TreeService.DiscardKept:output_type -> millrace.v1.DiscardKeptReply
-	15, // 41: millrace.v1.SessionService.Acquire:output_type -> millrace.v1.AcquireReply
-	17, // 42: millrace.v1.SessionService.Renew:output_type -> millrace.v1.RenewReply
-	20, // 43: millrace.v1.SessionService.Release:output_type -> millrace.v1.ReleaseReply
-	22, // 44: millrace.v1.SegmentService.ChangeSegments:output_type -> millrace.v1.ChangeSegmentsReply
-	5,  // 45: millrace.v1.SegmentService.Commit:output_type -> millrace.v1.TreeChangeReply
-	25, // 46: millrace.v1.SegmentService.Extents:output_type -> millrace.v1.ExtentsReply
-	1,  // 47: millrace.v1.SegmentService.StatFile:output_type -> millrace.v1.TreeLookupReply
-	34, // [34:48] is the sub-list for method output_type
-	20, // [20:34] is the sub-list for method input_type
+	34, // 23: millrace.v1.TreeService.Change:input_type -> millrace.v1.TreeOp
+	7,  // 24: millrace.v1.TreeService.FindNext:input_type -> millrace.v1.FindNextRequest
+	9,  // 25: millrace.v1.TreeService.Space:input_type -> millrace.v1.TreeSpaceRequest
+	11, // 26: millrace.v1.TreeService.ListKept:input_type -> millrace.v1.ListKeptRequest
+	14, // 27: millrace.v1.TreeService.DiscardKept:input_type -> millrace.v1.DiscardKeptRequest
+	16, // 28: millrace.v1.SessionService.Acquire:input_type -> millrace.v1.AcquireRequest
+	18, // 29: millrace.v1.SessionService.Renew:input_type -> millrace.v1.RenewRequest
+	21, // 30: millrace.v1.SessionService.Release:input_type -> millrace.v1.ReleaseRequest
+	23, // 31: millrace.v1.SegmentService.ChangeSegments:input_type -> millrace.v1.ChangeSegmentsRequest
+	25, // 32: millrace.v1.SegmentService.Commit:input_type -> millrace.v1.TreeCommitRequest
+	26, // 33: millrace.v1.SegmentService.Extents:input_type -> millrace.v1.ExtentsRequest
+	28, // 34: millrace.v1.SegmentService.StatFile:input_type -> millrace.v1.StatFileRequest
+	1,  // 35: millrace.v1.TreeService.Lookup:output_type -> millrace.v1.TreeLookupReply
+	3,  // 36: millrace.v1.TreeService.ReadDir:output_type -> millrace.v1.TreeReadDirReply
+	4,  // 37: millrace.v1.TreeService.InodeXattrs:output_type -> millrace.v1.TreeXattrsReply
+	5,  // 38: millrace.v1.TreeService.Change:output_type -> millrace.v1.TreeChangeReply
+	8,  // 39: millrace.v1.TreeService.FindNext:output_type -> millrace.v1.FindNextReply
+	10, // 40: millrace.v1.TreeService.Space:output_type -> millrace.v1.TreeSpaceReply
+	12, // 41: millrace.v1.TreeService.ListKept:output_type -> millrace.v1.ListKeptReply
+	15, // 42: millrace.v1.TreeService.DiscardKept:output_type -> millrace.v1.DiscardKeptReply
+	17, // 43: millrace.v1.SessionService.Acquire:output_type -> millrace.v1.AcquireReply
+	19, // 44: millrace.v1.SessionService.Renew:output_type -> millrace.v1.RenewReply
+	22, // 45: millrace.v1.SessionService.Release:output_type -> millrace.v1.ReleaseReply
+	24, // 46: millrace.v1.SegmentService.ChangeSegments:output_type -> millrace.v1.ChangeSegmentsReply
+	5,  // 47: millrace.v1.SegmentService.Commit:output_type -> millrace.v1.TreeChangeReply
+	27, // 48: millrace.v1.SegmentService.Extents:output_type -> millrace.v1.ExtentsReply
+	1,  // 49: millrace.v1.SegmentService.StatFile:output_type -> millrace.v1.TreeLookupReply
+	35, // [35:50] is the sub-list for method output_type
+	20, // [20:35] is the sub-list for method input_type
 	20, // [20:20] is the sub-list for extension type_name
 	20, // [20:20] is the sub-list for extension extendee
 	0,  // [0:20] is the sub-list for field type_name
@@ -1908,13 +2072,14 @@ func file_tree_proto_init() {
 	file_common_proto_init()
 	file_replica_proto_init()
 	file_treestate_proto_init()
+	file_tree_proto_msgTypes[27].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_tree_proto_rawDesc), len(file_tree_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   29,
+			NumMessages:   31,
 			NumExtensions: 0,
 			NumServices:   3,
 		},

@@ -23,6 +23,7 @@ const (
 	TreeService_ReadDir_FullMethodName     = "/millrace.v1.TreeService/ReadDir"
 	TreeService_InodeXattrs_FullMethodName = "/millrace.v1.TreeService/InodeXattrs"
 	TreeService_Change_FullMethodName      = "/millrace.v1.TreeService/Change"
+	TreeService_FindNext_FullMethodName    = "/millrace.v1.TreeService/FindNext"
 	TreeService_Space_FullMethodName       = "/millrace.v1.TreeService/Space"
 	TreeService_ListKept_FullMethodName    = "/millrace.v1.TreeService/ListKept"
 	TreeService_DiscardKept_FullMethodName = "/millrace.v1.TreeService/DiscardKept"
@@ -41,8 +42,10 @@ type TreeServiceClient interface {
 	ReadDir(ctx context.Context, in *TreeReadDirRequest, opts ...grpc.CallOption) (*TreeReadDirReply, error)
 	// InodeXattrs returns extended attributes.
 	InodeXattrs(ctx context.Context, in *TreeLookupRequest, opts ...grpc.CallOption) (*TreeXattrsReply, error)
-	// Change makes, links, unlinks, renames, sets attributes, or takes the step of a writer.
+	// Change makes, links, unlinks, renames, sets attributes, changes a range, or takes the step of a writer.
 	Change(ctx context.Context, in *TreeOp, opts ...grpc.CallOption) (*TreeChangeReply, error)
+	// FindNext finds the next data or hole of a file.
+	FindNext(ctx context.Context, in *FindNextRequest, opts ...grpc.CallOption) (*FindNextReply, error)
 	// Space says how full a native under-store is.
 	Space(ctx context.Context, in *TreeSpaceRequest, opts ...grpc.CallOption) (*TreeSpaceReply, error)
 	// ListKept returns a page of the versions that the caller can recover.
@@ -99,6 +102,16 @@ func (c *treeServiceClient) Change(ctx context.Context, in *TreeOp, opts ...grpc
 	return out, nil
 }
 
+func (c *treeServiceClient) FindNext(ctx context.Context, in *FindNextRequest, opts ...grpc.CallOption) (*FindNextReply, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(FindNextReply)
+	err := c.cc.Invoke(ctx, TreeService_FindNext_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *treeServiceClient) Space(ctx context.Context, in *TreeSpaceRequest, opts ...grpc.CallOption) (*TreeSpaceReply, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(TreeSpaceReply)
@@ -142,8 +155,10 @@ type TreeServiceServer interface {
 	ReadDir(context.Context, *TreeReadDirRequest) (*TreeReadDirReply, error)
 	// InodeXattrs returns extended attributes.
 	InodeXattrs(context.Context, *TreeLookupRequest) (*TreeXattrsReply, error)
-	// Change makes, links, unlinks, renames, sets attributes, or takes the step of a writer.
+	// Change makes, links, unlinks, renames, sets attributes, changes a range, or takes the step of a writer.
 	Change(context.Context, *TreeOp) (*TreeChangeReply, error)
+	// FindNext finds the next data or hole of a file.
+	FindNext(context.Context, *FindNextRequest) (*FindNextReply, error)
 	// Space says how full a native under-store is.
 	Space(context.Context, *TreeSpaceRequest) (*TreeSpaceReply, error)
 	// ListKept returns a page of the versions that the caller can recover.
@@ -171,6 +186,9 @@ func (UnimplementedTreeServiceServer) InodeXattrs(context.Context, *TreeLookupRe
 }
 func (UnimplementedTreeServiceServer) Change(context.Context, *TreeOp) (*TreeChangeReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method Change not implemented")
+}
+func (UnimplementedTreeServiceServer) FindNext(context.Context, *FindNextRequest) (*FindNextReply, error) {
+	return nil, status.Error(codes.Unimplemented, "method FindNext not implemented")
 }
 func (UnimplementedTreeServiceServer) Space(context.Context, *TreeSpaceRequest) (*TreeSpaceReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method Space not implemented")
@@ -274,6 +292,24 @@ func _TreeService_Change_Handler(srv interface{}, ctx context.Context, dec func(
 	return interceptor(ctx, in, info, handler)
 }
 
+func _TreeService_FindNext_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(FindNextRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(TreeServiceServer).FindNext(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: TreeService_FindNext_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(TreeServiceServer).FindNext(ctx, req.(*FindNextRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _TreeService_Space_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(TreeSpaceRequest)
 	if err := dec(in); err != nil {
@@ -350,6 +386,10 @@ var TreeService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "Change",
 			Handler:    _TreeService_Change_Handler,
+		},
+		{
+			MethodName: "FindNext",
+			Handler:    _TreeService_FindNext_Handler,
 		},
 		{
 			MethodName: "Space",

@@ -138,6 +138,61 @@ func (TreeWriterStep_Kind) EnumDescriptor() ([]byte, []int) {
 	return file_treestate_proto_rawDescGZIP(), []int{9, 0}
 }
 
+type TreeRange_Kind int32
+
+const (
+	TreeRange_KIND_UNSPECIFIED TreeRange_Kind = 0
+	TreeRange_KIND_RESERVE     TreeRange_Kind = 1 // its holes count against the quota until they are written
+	TreeRange_KIND_RELEASE     TreeRange_Kind = 2 // they do not any more
+	TreeRange_KIND_PUNCH       TreeRange_Kind = 3 // it becomes a hole, and is released
+	TreeRange_KIND_SHARE       TreeRange_Kind = 4 // it lies behind the file's end, and gets the extents that the source has there, or the first of them
+)
+
+// Enum value maps for TreeRange_Kind.
+var (
+	TreeRange_Kind_name = map[int32]string{
+		0: "KIND_UNSPECIFIED",
+		1: "KIND_RESERVE",
+		2: "KIND_RELEASE",
+		3: "KIND_PUNCH",
+		4: "KIND_SHARE",
+	}
+	TreeRange_Kind_value = map[string]int32{
+		"KIND_UNSPECIFIED": 0,
+		"KIND_RESERVE":     1,
+		"KIND_RELEASE":     2,
+		"KIND_PUNCH":       3,
+		"KIND_SHARE":       4,
+	}
+)
+
+func (x TreeRange_Kind) Enum() *TreeRange_Kind {
+	p := new(TreeRange_Kind)
+	*p = x
+	return p
+}
+
+func (x TreeRange_Kind) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (TreeRange_Kind) Descriptor() protoreflect.EnumDescriptor {
+	return file_treestate_proto_enumTypes[2].Descriptor()
+}
+
+func (TreeRange_Kind) Type() protoreflect.EnumType {
+	return &file_treestate_proto_enumTypes[2]
+}
+
+func (x TreeRange_Kind) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use TreeRange_Kind.Descriptor instead.
+func (TreeRange_Kind) EnumDescriptor() ([]byte, []int) {
+	return file_treestate_proto_rawDescGZIP(), []int{10, 0}
+}
+
 type TreeKeyStep_Kind int32
 
 const (
@@ -201,11 +256,11 @@ func (x TreeKeyStep_Kind) String() string {
 }
 
 func (TreeKeyStep_Kind) Descriptor() protoreflect.EnumDescriptor {
-	return file_treestate_proto_enumTypes[2].Descriptor()
+	return file_treestate_proto_enumTypes[3].Descriptor()
 }
 
 func (TreeKeyStep_Kind) Type() protoreflect.EnumType {
-	return &file_treestate_proto_enumTypes[2]
+	return &file_treestate_proto_enumTypes[3]
 }
 
 func (x TreeKeyStep_Kind) Number() protoreflect.EnumNumber {
@@ -214,7 +269,7 @@ func (x TreeKeyStep_Kind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use TreeKeyStep_Kind.Descriptor instead.
 func (TreeKeyStep_Kind) EnumDescriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{38, 0}
+	return file_treestate_proto_rawDescGZIP(), []int{40, 0}
 }
 
 // TreeOp is one change of the trees, and one entry of the Raft log.
@@ -252,6 +307,7 @@ type TreeOp struct {
 	//	*TreeOp_Snapshot
 	//	*TreeOp_Encode
 	//	*TreeOp_WriterStep
+	//	*TreeOp_Range
 	Change        isTreeOp_Change `protobuf_oneof:"change"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -535,6 +591,15 @@ func (x *TreeOp) GetWriterStep() *TreeWriterStep {
 	return nil
 }
 
+func (x *TreeOp) GetRange() *TreeRange {
+	if x != nil {
+		if x, ok := x.Change.(*TreeOp_Range); ok {
+			return x.Range
+		}
+	}
+	return nil
+}
+
 type isTreeOp_Change interface {
 	isTreeOp_Change()
 }
@@ -615,6 +680,10 @@ type TreeOp_WriterStep struct {
 	WriterStep *TreeWriterStep `protobuf:"bytes,29,opt,name=writer_step,json=writerStep,proto3,oneof"`
 }
 
+type TreeOp_Range struct {
+	Range *TreeRange `protobuf:"bytes,30,opt,name=range,proto3,oneof"`
+}
+
 func (*TreeOp_Make) isTreeOp_Change() {}
 
 func (*TreeOp_Link) isTreeOp_Change() {}
@@ -652,6 +721,8 @@ func (*TreeOp_Snapshot) isTreeOp_Change() {}
 func (*TreeOp_Encode) isTreeOp_Change() {}
 
 func (*TreeOp_WriterStep) isTreeOp_Change() {}
+
+func (*TreeOp_Range) isTreeOp_Change() {}
 
 // Stamp numbers a change within its session, so that a repeated one is applied once.
 type Stamp struct {
@@ -789,6 +860,9 @@ type TreeMake struct {
 	ByTarget    bool                   `protobuf:"varint,9,opt,name=by_target,json=byTarget,proto3" json:"by_target,omitempty"` // likewise
 	Origin      []byte                 `protobuf:"bytes,10,opt,name=origin,proto3" json:"origin,omitempty"`                     // of a link; see internal/attr. The leader replaces it by those two
 	Provisional bool                   `protobuf:"varint,11,opt,name=provisional,proto3" json:"provisional,omitempty"`          // see TreeInode
+	// A regular file as of O_TMPFILE: its name serves for rights alone. It needs the feature allocation, and has no
+	// type, so that earlier masters refuse it.
+	Unnamed bool `protobuf:"varint,12,opt,name=unnamed,proto3" json:"unnamed,omitempty"`
 	// Under write-back:
 	Open          bool `protobuf:"varint,7,opt,name=open,proto3" json:"open,omitempty"`   // a writer has the new file open; see TreeCommit.open
 	Plain         bool `protobuf:"varint,8,opt,name=plain,proto3" json:"plain,omitempty"` // the caller would show an object with this mode and owner, so they need not be kept
@@ -885,6 +959,13 @@ func (x *TreeMake) GetOrigin() []byte {
 func (x *TreeMake) GetProvisional() bool {
 	if x != nil {
 		return x.Provisional
+	}
+	return false
+}
+
+func (x *TreeMake) GetUnnamed() bool {
+	if x != nil {
+		return x.Unnamed
 	}
 	return false
 }
@@ -1215,6 +1296,7 @@ type TreeCommit struct {
 	Synced      []*TreeSynced          `protobuf:"bytes,13,rep,name=synced,proto3" json:"synced,omitempty"`                                                                             // of its segments
 	Upload      *ClientUpload          `protobuf:"bytes,17,opt,name=upload,proto3" json:"upload,omitempty"`                                                                             // of a native file that is replaced; needs the feature upload-etags
 	Edit        bool                   `protobuf:"varint,18,opt,name=edit,proto3" json:"edit,omitempty"`                                                                                // its writer has not made all of base_tag, or has changed what it had synced
+	Hole        *ByteRange             `protobuf:"bytes,24,opt,name=hole,proto3" json:"hole,omitempty"`                                                                                 // is punched after the cut. Only a TreeRange makes such a commit
 	// These need the feature pending-truncations.
 	Unclosed   bool        `protobuf:"varint,19,opt,name=unclosed,proto3" json:"unclosed,omitempty"`              // as in TreeInode
 	Log        bool        `protobuf:"varint,23,opt,name=log,proto3" json:"log,omitempty"`                        // likewise
@@ -1367,6 +1449,13 @@ func (x *TreeCommit) GetEdit() bool {
 	return false
 }
 
+func (x *TreeCommit) GetHole() *ByteRange {
+	if x != nil {
+		return x.Hole
+	}
+	return nil
+}
+
 func (x *TreeCommit) GetUnclosed() bool {
 	if x != nil {
 		return x.Unclosed
@@ -1484,6 +1573,161 @@ func (x *TreeWriterStep) GetTruncation() uint64 {
 	return 0
 }
 
+// TreeRange changes a range of a regular file, and needs no worker for that. It needs the feature allocation.
+type TreeRange struct {
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	Kind      TreeRange_Kind         `protobuf:"varint,1,opt,name=kind,proto3,enum=millrace.v1.TreeRange_Kind" json:"kind,omitempty"`
+	Inode     uint64                 `protobuf:"varint,2,opt,name=inode,proto3" json:"inode,omitempty"`
+	Range     *ByteRange             `protobuf:"bytes,3,opt,name=range,proto3" json:"range,omitempty"`
+	Source    uint64                 `protobuf:"varint,4,opt,name=source,proto3" json:"source,omitempty"` // an inode
+	SourceTag []byte                 `protobuf:"bytes,5,opt,name=source_tag,json=sourceTag,proto3" json:"source_tag,omitempty"`
+	// As in TreeCommit:
+	BaseTag       []byte      `protobuf:"bytes,6,opt,name=base_tag,json=baseTag,proto3" json:"base_tag,omitempty"`
+	Edit          bool        `protobuf:"varint,7,opt,name=edit,proto3" json:"edit,omitempty"`
+	Attr          *AttrChange `protobuf:"bytes,8,opt,name=attr,proto3" json:"attr,omitempty"` // the leader sets it
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TreeRange) Reset() {
+	*x = TreeRange{}
+	mi := &file_treestate_proto_msgTypes[10]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TreeRange) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TreeRange) ProtoMessage() {}
+
+func (x *TreeRange) ProtoReflect() protoreflect.Message {
+	mi := &file_treestate_proto_msgTypes[10]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TreeRange.ProtoReflect.Descriptor instead.
+func (*TreeRange) Descriptor() ([]byte, []int) {
+	return file_treestate_proto_rawDescGZIP(), []int{10}
+}
+
+func (x *TreeRange) GetKind() TreeRange_Kind {
+	if x != nil {
+		return x.Kind
+	}
+	return TreeRange_KIND_UNSPECIFIED
+}
+
+func (x *TreeRange) GetInode() uint64 {
+	if x != nil {
+		return x.Inode
+	}
+	return 0
+}
+
+func (x *TreeRange) GetRange() *ByteRange {
+	if x != nil {
+		return x.Range
+	}
+	return nil
+}
+
+func (x *TreeRange) GetSource() uint64 {
+	if x != nil {
+		return x.Source
+	}
+	return 0
+}
+
+func (x *TreeRange) GetSourceTag() []byte {
+	if x != nil {
+		return x.SourceTag
+	}
+	return nil
+}
+
+func (x *TreeRange) GetBaseTag() []byte {
+	if x != nil {
+		return x.BaseTag
+	}
+	return nil
+}
+
+func (x *TreeRange) GetEdit() bool {
+	if x != nil {
+		return x.Edit
+	}
+	return false
+}
+
+func (x *TreeRange) GetAttr() *AttrChange {
+	if x != nil {
+		return x.Attr
+	}
+	return nil
+}
+
+// ByteRange is a part of a file.
+type ByteRange struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Offset        int64                  `protobuf:"varint,1,opt,name=offset,proto3" json:"offset,omitempty"`
+	Length        int64                  `protobuf:"varint,2,opt,name=length,proto3" json:"length,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ByteRange) Reset() {
+	*x = ByteRange{}
+	mi := &file_treestate_proto_msgTypes[11]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ByteRange) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ByteRange) ProtoMessage() {}
+
+func (x *ByteRange) ProtoReflect() protoreflect.Message {
+	mi := &file_treestate_proto_msgTypes[11]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ByteRange.ProtoReflect.Descriptor instead.
+func (*ByteRange) Descriptor() ([]byte, []int) {
+	return file_treestate_proto_rawDescGZIP(), []int{11}
+}
+
+func (x *ByteRange) GetOffset() int64 {
+	if x != nil {
+		return x.Offset
+	}
+	return 0
+}
+
+func (x *ByteRange) GetLength() int64 {
+	if x != nil {
+		return x.Length
+	}
+	return 0
+}
+
 // TreeKept is a version that is kept for recovery.
 type TreeKept struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1498,7 +1742,7 @@ type TreeKept struct {
 
 func (x *TreeKept) Reset() {
 	*x = TreeKept{}
-	mi := &file_treestate_proto_msgTypes[10]
+	mi := &file_treestate_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1510,7 +1754,7 @@ func (x *TreeKept) String() string {
 func (*TreeKept) ProtoMessage() {}
 
 func (x *TreeKept) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[10]
+	mi := &file_treestate_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1523,7 +1767,7 @@ func (x *TreeKept) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeKept.ProtoReflect.Descriptor instead.
 func (*TreeKept) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{10}
+	return file_treestate_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *TreeKept) GetNumber() uint64 {
@@ -1576,7 +1820,7 @@ type TreeExtent struct {
 
 func (x *TreeExtent) Reset() {
 	*x = TreeExtent{}
-	mi := &file_treestate_proto_msgTypes[11]
+	mi := &file_treestate_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1588,7 +1832,7 @@ func (x *TreeExtent) String() string {
 func (*TreeExtent) ProtoMessage() {}
 
 func (x *TreeExtent) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[11]
+	mi := &file_treestate_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1601,7 +1845,7 @@ func (x *TreeExtent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeExtent.ProtoReflect.Descriptor instead.
 func (*TreeExtent) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{11}
+	return file_treestate_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *TreeExtent) GetOffset() int64 {
@@ -1663,7 +1907,7 @@ type TreeSegments struct {
 
 func (x *TreeSegments) Reset() {
 	*x = TreeSegments{}
-	mi := &file_treestate_proto_msgTypes[12]
+	mi := &file_treestate_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1675,7 +1919,7 @@ func (x *TreeSegments) String() string {
 func (*TreeSegments) ProtoMessage() {}
 
 func (x *TreeSegments) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[12]
+	mi := &file_treestate_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1688,7 +1932,7 @@ func (x *TreeSegments) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeSegments.ProtoReflect.Descriptor instead.
 func (*TreeSegments) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{12}
+	return file_treestate_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *TreeSegments) GetAllocate() uint32 {
@@ -1750,7 +1994,7 @@ type TreeSecondaries struct {
 
 func (x *TreeSecondaries) Reset() {
 	*x = TreeSecondaries{}
-	mi := &file_treestate_proto_msgTypes[13]
+	mi := &file_treestate_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1762,7 +2006,7 @@ func (x *TreeSecondaries) String() string {
 func (*TreeSecondaries) ProtoMessage() {}
 
 func (x *TreeSecondaries) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[13]
+	mi := &file_treestate_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1775,7 +2019,7 @@ func (x *TreeSecondaries) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeSecondaries.ProtoReflect.Descriptor instead.
 func (*TreeSecondaries) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{13}
+	return file_treestate_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *TreeSecondaries) GetWorkers() []string {
@@ -1798,7 +2042,7 @@ type TreeSynced struct {
 
 func (x *TreeSynced) Reset() {
 	*x = TreeSynced{}
-	mi := &file_treestate_proto_msgTypes[14]
+	mi := &file_treestate_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1810,7 +2054,7 @@ func (x *TreeSynced) String() string {
 func (*TreeSynced) ProtoMessage() {}
 
 func (x *TreeSynced) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[14]
+	mi := &file_treestate_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1823,7 +2067,7 @@ func (x *TreeSynced) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeSynced.ProtoReflect.Descriptor instead.
 func (*TreeSynced) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{14}
+	return file_treestate_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *TreeSynced) GetSegment() uint64 {
@@ -1867,7 +2111,7 @@ type TreeMove struct {
 
 func (x *TreeMove) Reset() {
 	*x = TreeMove{}
-	mi := &file_treestate_proto_msgTypes[15]
+	mi := &file_treestate_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1879,7 +2123,7 @@ func (x *TreeMove) String() string {
 func (*TreeMove) ProtoMessage() {}
 
 func (x *TreeMove) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[15]
+	mi := &file_treestate_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1892,7 +2136,7 @@ func (x *TreeMove) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeMove.ProtoReflect.Descriptor instead.
 func (*TreeMove) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{15}
+	return file_treestate_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *TreeMove) GetContent() uint64 {
@@ -1931,7 +2175,7 @@ type TreeReplicas struct {
 
 func (x *TreeReplicas) Reset() {
 	*x = TreeReplicas{}
-	mi := &file_treestate_proto_msgTypes[16]
+	mi := &file_treestate_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1943,7 +2187,7 @@ func (x *TreeReplicas) String() string {
 func (*TreeReplicas) ProtoMessage() {}
 
 func (x *TreeReplicas) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[16]
+	mi := &file_treestate_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1956,7 +2200,7 @@ func (x *TreeReplicas) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeReplicas.ProtoReflect.Descriptor instead.
 func (*TreeReplicas) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{16}
+	return file_treestate_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *TreeReplicas) GetSegment() uint64 {
@@ -2016,7 +2260,7 @@ type TreeEncode struct {
 
 func (x *TreeEncode) Reset() {
 	*x = TreeEncode{}
-	mi := &file_treestate_proto_msgTypes[17]
+	mi := &file_treestate_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2028,7 +2272,7 @@ func (x *TreeEncode) String() string {
 func (*TreeEncode) ProtoMessage() {}
 
 func (x *TreeEncode) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[17]
+	mi := &file_treestate_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2041,7 +2285,7 @@ func (x *TreeEncode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeEncode.ProtoReflect.Descriptor instead.
 func (*TreeEncode) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{17}
+	return file_treestate_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *TreeEncode) GetAsk() []uint64 {
@@ -2090,7 +2334,7 @@ type SegmentEncoding struct {
 
 func (x *SegmentEncoding) Reset() {
 	*x = SegmentEncoding{}
-	mi := &file_treestate_proto_msgTypes[18]
+	mi := &file_treestate_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2102,7 +2346,7 @@ func (x *SegmentEncoding) String() string {
 func (*SegmentEncoding) ProtoMessage() {}
 
 func (x *SegmentEncoding) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[18]
+	mi := &file_treestate_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2115,7 +2359,7 @@ func (x *SegmentEncoding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SegmentEncoding.ProtoReflect.Descriptor instead.
 func (*SegmentEncoding) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{18}
+	return file_treestate_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *SegmentEncoding) GetLength() int64 {
@@ -2143,7 +2387,7 @@ type TreeBackup struct {
 
 func (x *TreeBackup) Reset() {
 	*x = TreeBackup{}
-	mi := &file_treestate_proto_msgTypes[19]
+	mi := &file_treestate_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2155,7 +2399,7 @@ func (x *TreeBackup) String() string {
 func (*TreeBackup) ProtoMessage() {}
 
 func (x *TreeBackup) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[19]
+	mi := &file_treestate_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2168,7 +2412,7 @@ func (x *TreeBackup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeBackup.ProtoReflect.Descriptor instead.
 func (*TreeBackup) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{19}
+	return file_treestate_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *TreeBackup) GetTimeNs() int64 {
@@ -2197,7 +2441,7 @@ type TreeBury struct {
 
 func (x *TreeBury) Reset() {
 	*x = TreeBury{}
-	mi := &file_treestate_proto_msgTypes[20]
+	mi := &file_treestate_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2209,7 +2453,7 @@ func (x *TreeBury) String() string {
 func (*TreeBury) ProtoMessage() {}
 
 func (x *TreeBury) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[20]
+	mi := &file_treestate_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2222,7 +2466,7 @@ func (x *TreeBury) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeBury.ProtoReflect.Descriptor instead.
 func (*TreeBury) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{20}
+	return file_treestate_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *TreeBury) GetWorker() string {
@@ -2251,7 +2495,7 @@ type TreePurge struct {
 
 func (x *TreePurge) Reset() {
 	*x = TreePurge{}
-	mi := &file_treestate_proto_msgTypes[21]
+	mi := &file_treestate_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2263,7 +2507,7 @@ func (x *TreePurge) String() string {
 func (*TreePurge) ProtoMessage() {}
 
 func (x *TreePurge) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[21]
+	mi := &file_treestate_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2276,7 +2520,7 @@ func (x *TreePurge) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreePurge.ProtoReflect.Descriptor instead.
 func (*TreePurge) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{21}
+	return file_treestate_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *TreePurge) GetRemovals() []uint64 {
@@ -2323,7 +2567,7 @@ type TreeLock struct {
 
 func (x *TreeLock) Reset() {
 	*x = TreeLock{}
-	mi := &file_treestate_proto_msgTypes[22]
+	mi := &file_treestate_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2335,7 +2579,7 @@ func (x *TreeLock) String() string {
 func (*TreeLock) ProtoMessage() {}
 
 func (x *TreeLock) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[22]
+	mi := &file_treestate_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2348,7 +2592,7 @@ func (x *TreeLock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeLock.ProtoReflect.Descriptor instead.
 func (*TreeLock) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{22}
+	return file_treestate_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *TreeLock) GetHolder() uint64 {
@@ -2440,7 +2684,7 @@ type LockRange struct {
 
 func (x *LockRange) Reset() {
 	*x = LockRange{}
-	mi := &file_treestate_proto_msgTypes[23]
+	mi := &file_treestate_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2452,7 +2696,7 @@ func (x *LockRange) String() string {
 func (*LockRange) ProtoMessage() {}
 
 func (x *LockRange) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[23]
+	mi := &file_treestate_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2465,7 +2709,7 @@ func (x *LockRange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LockRange.ProtoReflect.Descriptor instead.
 func (*LockRange) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{23}
+	return file_treestate_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *LockRange) GetStart() uint64 {
@@ -2501,7 +2745,7 @@ type TreeMoveLocks struct {
 
 func (x *TreeMoveLocks) Reset() {
 	*x = TreeMoveLocks{}
-	mi := &file_treestate_proto_msgTypes[24]
+	mi := &file_treestate_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2513,7 +2757,7 @@ func (x *TreeMoveLocks) String() string {
 func (*TreeMoveLocks) ProtoMessage() {}
 
 func (x *TreeMoveLocks) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[24]
+	mi := &file_treestate_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2526,7 +2770,7 @@ func (x *TreeMoveLocks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeMoveLocks.ProtoReflect.Descriptor instead.
 func (*TreeMoveLocks) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{24}
+	return file_treestate_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *TreeMoveLocks) GetFrom() []byte {
@@ -2570,7 +2814,7 @@ type TreeResult struct {
 
 func (x *TreeResult) Reset() {
 	*x = TreeResult{}
-	mi := &file_treestate_proto_msgTypes[25]
+	mi := &file_treestate_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2582,7 +2826,7 @@ func (x *TreeResult) String() string {
 func (*TreeResult) ProtoMessage() {}
 
 func (x *TreeResult) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[25]
+	mi := &file_treestate_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2595,7 +2839,7 @@ func (x *TreeResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeResult.ProtoReflect.Descriptor instead.
 func (*TreeResult) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{25}
+	return file_treestate_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *TreeResult) GetKind() uint32 {
@@ -2714,6 +2958,10 @@ type TreeInode struct {
 	Unclosed    bool          `protobuf:"varint,39,opt,name=unclosed,proto3" json:"unclosed,omitempty"`      // it is not edited, and its writer still has it open
 	Log         bool          `protobuf:"varint,41,opt,name=log,proto3" json:"log,omitempty"`                // it is unclosed, grows as a log does, and has replaced a large version
 	Truncations []*Truncation `protobuf:"bytes,40,rep,name=truncations,proto3" json:"truncations,omitempty"` // that are pending, the oldest first
+	// These need the feature allocation.
+	Reservations []*ByteRange `protobuf:"bytes,42,rep,name=reservations,proto3" json:"reservations,omitempty"` // in order; they do not touch
+	Reserved     int64        `protobuf:"varint,43,opt,name=reserved,proto3" json:"reserved,omitempty"`        // the bytes of those that lie in no extent
+	Unnamed      uint64       `protobuf:"varint,44,opt,name=unnamed,proto3" json:"unnamed,omitempty"`          // its removal, if it has never had a name and so may get one
 	// Under write-back:
 	Unset     uint32 `protobuf:"varint,24,opt,name=unset,proto3" json:"unset,omitempty"`                         // as in Inode
 	Plain     bool   `protobuf:"varint,25,opt,name=plain,proto3" json:"plain,omitempty"`                         // it has no attribute that must outlast its upload
@@ -2731,7 +2979,7 @@ type TreeInode struct {
 
 func (x *TreeInode) Reset() {
 	*x = TreeInode{}
-	mi := &file_treestate_proto_msgTypes[26]
+	mi := &file_treestate_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2743,7 +2991,7 @@ func (x *TreeInode) String() string {
 func (*TreeInode) ProtoMessage() {}
 
 func (x *TreeInode) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[26]
+	mi := &file_treestate_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2756,7 +3004,7 @@ func (x *TreeInode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeInode.ProtoReflect.Descriptor instead.
 func (*TreeInode) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{26}
+	return file_treestate_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *TreeInode) GetVolume() uint64 {
@@ -2983,6 +3231,27 @@ func (x *TreeInode) GetTruncations() []*Truncation {
 	return nil
 }
 
+func (x *TreeInode) GetReservations() []*ByteRange {
+	if x != nil {
+		return x.Reservations
+	}
+	return nil
+}
+
+func (x *TreeInode) GetReserved() int64 {
+	if x != nil {
+		return x.Reserved
+	}
+	return 0
+}
+
+func (x *TreeInode) GetUnnamed() uint64 {
+	if x != nil {
+		return x.Unnamed
+	}
+	return 0
+}
+
 func (x *TreeInode) GetUnset() uint32 {
 	if x != nil {
 		return x.Unset
@@ -3068,7 +3337,7 @@ type TreeContent struct {
 
 func (x *TreeContent) Reset() {
 	*x = TreeContent{}
-	mi := &file_treestate_proto_msgTypes[27]
+	mi := &file_treestate_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3080,7 +3349,7 @@ func (x *TreeContent) String() string {
 func (*TreeContent) ProtoMessage() {}
 
 func (x *TreeContent) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[27]
+	mi := &file_treestate_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3093,7 +3362,7 @@ func (x *TreeContent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeContent.ProtoReflect.Descriptor instead.
 func (*TreeContent) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{27}
+	return file_treestate_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *TreeContent) GetVolume() uint64 {
@@ -3197,7 +3466,7 @@ type TreeVolume struct {
 
 func (x *TreeVolume) Reset() {
 	*x = TreeVolume{}
-	mi := &file_treestate_proto_msgTypes[28]
+	mi := &file_treestate_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3209,7 +3478,7 @@ func (x *TreeVolume) String() string {
 func (*TreeVolume) ProtoMessage() {}
 
 func (x *TreeVolume) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[28]
+	mi := &file_treestate_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3222,7 +3491,7 @@ func (x *TreeVolume) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeVolume.ProtoReflect.Descriptor instead.
 func (*TreeVolume) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{28}
+	return file_treestate_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *TreeVolume) GetRoot() uint64 {
@@ -3338,7 +3607,7 @@ type TreeRounds struct {
 
 func (x *TreeRounds) Reset() {
 	*x = TreeRounds{}
-	mi := &file_treestate_proto_msgTypes[29]
+	mi := &file_treestate_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3350,7 +3619,7 @@ func (x *TreeRounds) String() string {
 func (*TreeRounds) ProtoMessage() {}
 
 func (x *TreeRounds) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[29]
+	mi := &file_treestate_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3363,7 +3632,7 @@ func (x *TreeRounds) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeRounds.ProtoReflect.Descriptor instead.
 func (*TreeRounds) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{29}
+	return file_treestate_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *TreeRounds) GetCut() uint64 {
@@ -3424,7 +3693,7 @@ type StoredObject struct {
 
 func (x *StoredObject) Reset() {
 	*x = StoredObject{}
-	mi := &file_treestate_proto_msgTypes[30]
+	mi := &file_treestate_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3436,7 +3705,7 @@ func (x *StoredObject) String() string {
 func (*StoredObject) ProtoMessage() {}
 
 func (x *StoredObject) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[30]
+	mi := &file_treestate_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3449,7 +3718,7 @@ func (x *StoredObject) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StoredObject.ProtoReflect.Descriptor instead.
 func (*StoredObject) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{30}
+	return file_treestate_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *StoredObject) GetPath() []byte {
@@ -3505,7 +3774,7 @@ type TreeBelow struct {
 
 func (x *TreeBelow) Reset() {
 	*x = TreeBelow{}
-	mi := &file_treestate_proto_msgTypes[31]
+	mi := &file_treestate_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3517,7 +3786,7 @@ func (x *TreeBelow) String() string {
 func (*TreeBelow) ProtoMessage() {}
 
 func (x *TreeBelow) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[31]
+	mi := &file_treestate_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3530,7 +3799,7 @@ func (x *TreeBelow) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeBelow.ProtoReflect.Descriptor instead.
 func (*TreeBelow) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{31}
+	return file_treestate_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *TreeBelow) GetSeen() uint64 {
@@ -3564,7 +3833,7 @@ type TreeAdopt struct {
 
 func (x *TreeAdopt) Reset() {
 	*x = TreeAdopt{}
-	mi := &file_treestate_proto_msgTypes[32]
+	mi := &file_treestate_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3576,7 +3845,7 @@ func (x *TreeAdopt) String() string {
 func (*TreeAdopt) ProtoMessage() {}
 
 func (x *TreeAdopt) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[32]
+	mi := &file_treestate_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3589,7 +3858,7 @@ func (x *TreeAdopt) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeAdopt.ProtoReflect.Descriptor instead.
 func (*TreeAdopt) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{32}
+	return file_treestate_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *TreeAdopt) GetObject() *StoredObject {
@@ -3681,7 +3950,7 @@ type TreeKey struct {
 
 func (x *TreeKey) Reset() {
 	*x = TreeKey{}
-	mi := &file_treestate_proto_msgTypes[33]
+	mi := &file_treestate_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3693,7 +3962,7 @@ func (x *TreeKey) String() string {
 func (*TreeKey) ProtoMessage() {}
 
 func (x *TreeKey) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[33]
+	mi := &file_treestate_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3706,7 +3975,7 @@ func (x *TreeKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeKey.ProtoReflect.Descriptor instead.
 func (*TreeKey) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{33}
+	return file_treestate_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *TreeKey) GetTag() []byte {
@@ -3879,7 +4148,7 @@ type TreePinned struct {
 
 func (x *TreePinned) Reset() {
 	*x = TreePinned{}
-	mi := &file_treestate_proto_msgTypes[34]
+	mi := &file_treestate_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3891,7 +4160,7 @@ func (x *TreePinned) String() string {
 func (*TreePinned) ProtoMessage() {}
 
 func (x *TreePinned) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[34]
+	mi := &file_treestate_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3904,7 +4173,7 @@ func (x *TreePinned) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreePinned.ProtoReflect.Descriptor instead.
 func (*TreePinned) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{34}
+	return file_treestate_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *TreePinned) GetId() uint64 {
@@ -3969,7 +4238,7 @@ type TreeState struct {
 
 func (x *TreeState) Reset() {
 	*x = TreeState{}
-	mi := &file_treestate_proto_msgTypes[35]
+	mi := &file_treestate_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3981,7 +4250,7 @@ func (x *TreeState) String() string {
 func (*TreeState) ProtoMessage() {}
 
 func (x *TreeState) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[35]
+	mi := &file_treestate_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3994,7 +4263,7 @@ func (x *TreeState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeState.ProtoReflect.Descriptor instead.
 func (*TreeState) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{35}
+	return file_treestate_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *TreeState) GetContent() uint64 {
@@ -4038,7 +4307,7 @@ type TreeBacklog struct {
 
 func (x *TreeBacklog) Reset() {
 	*x = TreeBacklog{}
-	mi := &file_treestate_proto_msgTypes[36]
+	mi := &file_treestate_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4050,7 +4319,7 @@ func (x *TreeBacklog) String() string {
 func (*TreeBacklog) ProtoMessage() {}
 
 func (x *TreeBacklog) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[36]
+	mi := &file_treestate_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4063,7 +4332,7 @@ func (x *TreeBacklog) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeBacklog.ProtoReflect.Descriptor instead.
 func (*TreeBacklog) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{36}
+	return file_treestate_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *TreeBacklog) GetOrder() uint64 {
@@ -4106,7 +4375,7 @@ type TreeKeySteps struct {
 
 func (x *TreeKeySteps) Reset() {
 	*x = TreeKeySteps{}
-	mi := &file_treestate_proto_msgTypes[37]
+	mi := &file_treestate_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4118,7 +4387,7 @@ func (x *TreeKeySteps) String() string {
 func (*TreeKeySteps) ProtoMessage() {}
 
 func (x *TreeKeySteps) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[37]
+	mi := &file_treestate_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4131,7 +4400,7 @@ func (x *TreeKeySteps) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeKeySteps.ProtoReflect.Descriptor instead.
 func (*TreeKeySteps) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{37}
+	return file_treestate_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *TreeKeySteps) GetSteps() []*TreeKeyStep {
@@ -4173,7 +4442,7 @@ type TreeKeyStep struct {
 
 func (x *TreeKeyStep) Reset() {
 	*x = TreeKeyStep{}
-	mi := &file_treestate_proto_msgTypes[38]
+	mi := &file_treestate_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4185,7 +4454,7 @@ func (x *TreeKeyStep) String() string {
 func (*TreeKeyStep) ProtoMessage() {}
 
 func (x *TreeKeyStep) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[38]
+	mi := &file_treestate_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4198,7 +4467,7 @@ func (x *TreeKeyStep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeKeyStep.ProtoReflect.Descriptor instead.
 func (*TreeKeyStep) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{38}
+	return file_treestate_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *TreeKeyStep) GetKind() TreeKeyStep_Kind {
@@ -4286,7 +4555,7 @@ type TreeSegment struct {
 
 func (x *TreeSegment) Reset() {
 	*x = TreeSegment{}
-	mi := &file_treestate_proto_msgTypes[39]
+	mi := &file_treestate_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4298,7 +4567,7 @@ func (x *TreeSegment) String() string {
 func (*TreeSegment) ProtoMessage() {}
 
 func (x *TreeSegment) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[39]
+	mi := &file_treestate_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4311,7 +4580,7 @@ func (x *TreeSegment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeSegment.ProtoReflect.Descriptor instead.
 func (*TreeSegment) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{39}
+	return file_treestate_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *TreeSegment) GetVolume() uint64 {
@@ -4419,7 +4688,7 @@ type TreeReplica struct {
 
 func (x *TreeReplica) Reset() {
 	*x = TreeReplica{}
-	mi := &file_treestate_proto_msgTypes[40]
+	mi := &file_treestate_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4431,7 +4700,7 @@ func (x *TreeReplica) String() string {
 func (*TreeReplica) ProtoMessage() {}
 
 func (x *TreeReplica) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[40]
+	mi := &file_treestate_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4444,7 +4713,7 @@ func (x *TreeReplica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeReplica.ProtoReflect.Descriptor instead.
 func (*TreeReplica) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{40}
+	return file_treestate_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *TreeReplica) GetWorker() string {
@@ -4496,7 +4765,7 @@ type TreeSession struct {
 
 func (x *TreeSession) Reset() {
 	*x = TreeSession{}
-	mi := &file_treestate_proto_msgTypes[41]
+	mi := &file_treestate_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4508,7 +4777,7 @@ func (x *TreeSession) String() string {
 func (*TreeSession) ProtoMessage() {}
 
 func (x *TreeSession) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[41]
+	mi := &file_treestate_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4521,7 +4790,7 @@ func (x *TreeSession) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeSession.ProtoReflect.Descriptor instead.
 func (*TreeSession) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{41}
+	return file_treestate_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *TreeSession) GetOwner() string {
@@ -4590,7 +4859,7 @@ type TreeSnapshot struct {
 
 func (x *TreeSnapshot) Reset() {
 	*x = TreeSnapshot{}
-	mi := &file_treestate_proto_msgTypes[42]
+	mi := &file_treestate_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4602,7 +4871,7 @@ func (x *TreeSnapshot) String() string {
 func (*TreeSnapshot) ProtoMessage() {}
 
 func (x *TreeSnapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[42]
+	mi := &file_treestate_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4615,7 +4884,7 @@ func (x *TreeSnapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeSnapshot.ProtoReflect.Descriptor instead.
 func (*TreeSnapshot) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{42}
+	return file_treestate_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *TreeSnapshot) GetVolume() uint64 {
@@ -4785,7 +5054,7 @@ type SnapshotTotals struct {
 
 func (x *SnapshotTotals) Reset() {
 	*x = SnapshotTotals{}
-	mi := &file_treestate_proto_msgTypes[43]
+	mi := &file_treestate_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4797,7 +5066,7 @@ func (x *SnapshotTotals) String() string {
 func (*SnapshotTotals) ProtoMessage() {}
 
 func (x *SnapshotTotals) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[43]
+	mi := &file_treestate_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4810,7 +5079,7 @@ func (x *SnapshotTotals) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotTotals.ProtoReflect.Descriptor instead.
 func (*SnapshotTotals) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{43}
+	return file_treestate_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *SnapshotTotals) GetFiles() int64 {
@@ -4861,7 +5130,7 @@ type TreeSchedule struct {
 
 func (x *TreeSchedule) Reset() {
 	*x = TreeSchedule{}
-	mi := &file_treestate_proto_msgTypes[44]
+	mi := &file_treestate_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4873,7 +5142,7 @@ func (x *TreeSchedule) String() string {
 func (*TreeSchedule) ProtoMessage() {}
 
 func (x *TreeSchedule) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[44]
+	mi := &file_treestate_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4886,7 +5155,7 @@ func (x *TreeSchedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeSchedule.ProtoReflect.Descriptor instead.
 func (*TreeSchedule) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{44}
+	return file_treestate_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *TreeSchedule) GetVolume() uint64 {
@@ -4993,7 +5262,7 @@ type TreeSnapshotStep struct {
 
 func (x *TreeSnapshotStep) Reset() {
 	*x = TreeSnapshotStep{}
-	mi := &file_treestate_proto_msgTypes[45]
+	mi := &file_treestate_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5005,7 +5274,7 @@ func (x *TreeSnapshotStep) String() string {
 func (*TreeSnapshotStep) ProtoMessage() {}
 
 func (x *TreeSnapshotStep) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[45]
+	mi := &file_treestate_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5018,7 +5287,7 @@ func (x *TreeSnapshotStep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeSnapshotStep.ProtoReflect.Descriptor instead.
 func (*TreeSnapshotStep) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{45}
+	return file_treestate_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *TreeSnapshotStep) GetId() uint64 {
@@ -5243,7 +5512,7 @@ type TreeNodes struct {
 
 func (x *TreeNodes) Reset() {
 	*x = TreeNodes{}
-	mi := &file_treestate_proto_msgTypes[46]
+	mi := &file_treestate_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5255,7 +5524,7 @@ func (x *TreeNodes) String() string {
 func (*TreeNodes) ProtoMessage() {}
 
 func (x *TreeNodes) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[46]
+	mi := &file_treestate_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5268,7 +5537,7 @@ func (x *TreeNodes) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeNodes.ProtoReflect.Descriptor instead.
 func (*TreeNodes) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{46}
+	return file_treestate_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *TreeNodes) GetNodes() []*TreeNode {
@@ -5293,7 +5562,7 @@ type TreeNode struct {
 
 func (x *TreeNode) Reset() {
 	*x = TreeNode{}
-	mi := &file_treestate_proto_msgTypes[47]
+	mi := &file_treestate_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5305,7 +5574,7 @@ func (x *TreeNode) String() string {
 func (*TreeNode) ProtoMessage() {}
 
 func (x *TreeNode) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[47]
+	mi := &file_treestate_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5318,7 +5587,7 @@ func (x *TreeNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeNode.ProtoReflect.Descriptor instead.
 func (*TreeNode) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{47}
+	return file_treestate_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *TreeNode) GetIndex() uint64 {
@@ -5367,7 +5636,7 @@ var File_treestate_proto protoreflect.FileDescriptor
 
 const file_treestate_proto_rawDesc = "" +
 	"\n" +
-	"\x0ftreestate.proto\x12\vmillrace.v1\x1a\fcommon.proto\"\xa9\n" +
+	"\x0ftreestate.proto\x12\vmillrace.v1\x1a\fcommon.proto\"\xd9\n" +
 	"\n" +
 	"\x06TreeOp\x12\x16\n" +
 	"\x06volume\x18\x01 \x01(\x04R\x06volume\x12(\n" +
@@ -5405,7 +5674,8 @@ const file_treestate_proto_rawDesc = "" +
 	"\bsnapshot\x18\x1a \x01(\v2\x1d.millrace.v1.TreeSnapshotStepH\x00R\bsnapshot\x121\n" +
 	"\x06encode\x18\x1b \x01(\v2\x17.millrace.v1.TreeEncodeH\x00R\x06encode\x12>\n" +
 	"\vwriter_step\x18\x1d \x01(\v2\x1b.millrace.v1.TreeWriterStepH\x00R\n" +
-	"writerStepB\b\n" +
+	"writerStep\x12.\n" +
+	"\x05range\x18\x1e \x01(\v2\x16.millrace.v1.TreeRangeH\x00R\x05rangeB\b\n" +
 	"\x06change\"O\n" +
 	"\x05Stamp\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x16\n" +
@@ -5415,7 +5685,7 @@ const file_treestate_proto_rawDesc = "" +
 	"\x03dir\x18\x01 \x01(\x04R\x03dir\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\fR\x04name\x12\x17\n" +
 	"\x04path\x18\x03 \x01(\fH\x00R\x04path\x88\x01\x01B\a\n" +
-	"\x05_path\"\xbb\x02\n" +
+	"\x05_path\"\xd5\x02\n" +
 	"\bTreeMake\x12%\n" +
 	"\x02at\x18\x01 \x01(\v2\x15.millrace.v1.TreeNameR\x02at\x12\x12\n" +
 	"\x04type\x18\x02 \x01(\rR\x04type\x12+\n" +
@@ -5426,7 +5696,8 @@ const file_treestate_proto_rawDesc = "" +
 	"\tby_target\x18\t \x01(\bR\bbyTarget\x12\x16\n" +
 	"\x06origin\x18\n" +
 	" \x01(\fR\x06origin\x12 \n" +
-	"\vprovisional\x18\v \x01(\bR\vprovisional\x12\x12\n" +
+	"\vprovisional\x18\v \x01(\bR\vprovisional\x12\x18\n" +
+	"\aunnamed\x18\f \x01(\bR\aunnamed\x12\x12\n" +
 	"\x04open\x18\a \x01(\bR\x04open\x12\x14\n" +
 	"\x05plain\x18\b \x01(\bR\x05plain\"G\n" +
 	"\bTreeLink\x12\x14\n" +
@@ -5454,7 +5725,7 @@ const file_treestate_proto_rawDesc = "" +
 	"\x0exattrs_missing\x18\x04 \x01(\bR\rxattrsMissing\x12%\n" +
 	"\x0exattrs_present\x18\x05 \x01(\bR\rxattrsPresent\x12%\n" +
 	"\x02at\x18\x06 \x01(\v2\x15.millrace.v1.TreeNameR\x02at\x12\x16\n" +
-	"\x06closed\x18\a \x01(\bR\x06closed\"\xed\x06\n" +
+	"\x06closed\x18\a \x01(\bR\x06closed\"\x99\a\n" +
 	"\n" +
 	"TreeCommit\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12%\n" +
@@ -5473,7 +5744,8 @@ const file_treestate_proto_rawDesc = "" +
 	"\brepeated\x18\f \x01(\bR\brepeated\x12/\n" +
 	"\x06synced\x18\r \x03(\v2\x17.millrace.v1.TreeSyncedR\x06synced\x121\n" +
 	"\x06upload\x18\x11 \x01(\v2\x19.millrace.v1.ClientUploadR\x06upload\x12\x12\n" +
-	"\x04edit\x18\x12 \x01(\bR\x04edit\x12\x1a\n" +
+	"\x04edit\x18\x12 \x01(\bR\x04edit\x12*\n" +
+	"\x04hole\x18\x18 \x01(\v2\x16.millrace.v1.ByteRangeR\x04hole\x12\x1a\n" +
 	"\bunclosed\x18\x13 \x01(\bR\bunclosed\x12\x10\n" +
 	"\x03log\x18\x17 \x01(\bR\x03log\x127\n" +
 	"\n" +
@@ -5505,7 +5777,28 @@ const file_treestate_proto_rawDesc = "" +
 	"\n" +
 	"KIND_CLOSE\x10\x05\x12\x0e\n" +
 	"\n" +
-	"KIND_LAPSE\x10\x06\"\xa0\x01\n" +
+	"KIND_LAPSE\x10\x06\"\xf5\x02\n" +
+	"\tTreeRange\x12/\n" +
+	"\x04kind\x18\x01 \x01(\x0e2\x1b.millrace.v1.TreeRange.KindR\x04kind\x12\x14\n" +
+	"\x05inode\x18\x02 \x01(\x04R\x05inode\x12,\n" +
+	"\x05range\x18\x03 \x01(\v2\x16.millrace.v1.ByteRangeR\x05range\x12\x16\n" +
+	"\x06source\x18\x04 \x01(\x04R\x06source\x12\x1d\n" +
+	"\n" +
+	"source_tag\x18\x05 \x01(\fR\tsourceTag\x12\x19\n" +
+	"\bbase_tag\x18\x06 \x01(\fR\abaseTag\x12\x12\n" +
+	"\x04edit\x18\a \x01(\bR\x04edit\x12+\n" +
+	"\x04attr\x18\b \x01(\v2\x17.millrace.v1.AttrChangeR\x04attr\"`\n" +
+	"\x04Kind\x12\x14\n" +
+	"\x10KIND_UNSPECIFIED\x10\x00\x12\x10\n" +
+	"\fKIND_RESERVE\x10\x01\x12\x10\n" +
+	"\fKIND_RELEASE\x10\x02\x12\x0e\n" +
+	"\n" +
+	"KIND_PUNCH\x10\x03\x12\x0e\n" +
+	"\n" +
+	"KIND_SHARE\x10\x04\";\n" +
+	"\tByteRange\x12\x16\n" +
+	"\x06offset\x18\x01 \x01(\x03R\x06offset\x12\x16\n" +
+	"\x06length\x18\x02 \x01(\x03R\x06length\"\xa0\x01\n" +
 	"\bTreeKept\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12,\n" +
 	"\x05inode\x18\x02 \x01(\v2\x16.millrace.v1.TreeInodeR\x05inode\x12\x19\n" +
@@ -5605,7 +5898,7 @@ const file_treestate_proto_rawDesc = "" +
 	"\boutdated\x18\t \x01(\bR\boutdated\x12\"\n" +
 	"\rneeds_copy_up\x18\n" +
 	" \x01(\bR\vneedsCopyUp\x12\x1a\n" +
-	"\battempts\x18\v \x03(\x04R\battempts\"\xae\b\n" +
+	"\battempts\x18\v \x03(\x04R\battempts\"\xa0\t\n" +
 	"\tTreeInode\x12\x16\n" +
 	"\x06volume\x18\x01 \x01(\x04R\x06volume\x12\x12\n" +
 	"\x04mode\x18\x02 \x01(\rR\x04mode\x12\x10\n" +
@@ -5641,7 +5934,10 @@ const file_treestate_proto_rawDesc = "" +
 	"\x06edited\x18& \x01(\bR\x06edited\x12\x1a\n" +
 	"\bunclosed\x18' \x01(\bR\bunclosed\x12\x10\n" +
 	"\x03log\x18) \x01(\bR\x03log\x129\n" +
-	"\vtruncations\x18( \x03(\v2\x17.millrace.v1.TruncationR\vtruncations\x12\x14\n" +
+	"\vtruncations\x18( \x03(\v2\x17.millrace.v1.TruncationR\vtruncations\x12:\n" +
+	"\freservations\x18* \x03(\v2\x16.millrace.v1.ByteRangeR\freservations\x12\x1a\n" +
+	"\breserved\x18+ \x01(\x03R\breserved\x12\x18\n" +
+	"\aunnamed\x18, \x01(\x04R\aunnamed\x12\x14\n" +
 	"\x05unset\x18\x18 \x01(\rR\x05unset\x12\x14\n" +
 	"\x05plain\x18\x19 \x01(\bR\x05plain\x12\x10\n" +
 	"\x03own\x18\x1a \x01(\bR\x03own\x12\x1d\n" +
@@ -5916,161 +6212,170 @@ func file_treestate_proto_rawDescGZIP() []byte {
 	return file_treestate_proto_rawDescData
 }
 
-var file_treestate_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_treestate_proto_msgTypes = make([]protoimpl.MessageInfo, 51)
+var file_treestate_proto_enumTypes = make([]protoimpl.EnumInfo, 4)
+var file_treestate_proto_msgTypes = make([]protoimpl.MessageInfo, 53)
 var file_treestate_proto_goTypes = []any{
 	(SnapshotMethod)(0),      // 0: millrace.v1.SnapshotMethod
 	(TreeWriterStep_Kind)(0), // 1: millrace.v1.TreeWriterStep.Kind
-	(TreeKeyStep_Kind)(0),    // 2: millrace.v1.TreeKeyStep.Kind
-	(*TreeOp)(nil),           // 3: millrace.v1.TreeOp
-	(*Stamp)(nil),            // 4: millrace.v1.Stamp
-	(*TreeName)(nil),         // 5: millrace.v1.TreeName
-	(*TreeMake)(nil),         // 6: millrace.v1.TreeMake
-	(*TreeLink)(nil),         // 7: millrace.v1.TreeLink
-	(*TreeUnlink)(nil),       // 8: millrace.v1.TreeUnlink
-	(*TreeRename)(nil),       // 9: millrace.v1.TreeRename
-	(*TreeSetAttr)(nil),      // 10: millrace.v1.TreeSetAttr
-	(*TreeCommit)(nil),       // 11: millrace.v1.TreeCommit
-	(*TreeWriterStep)(nil),   // 12: millrace.v1.TreeWriterStep
-	(*TreeKept)(nil),         // 13: millrace.v1.TreeKept
-	(*TreeExtent)(nil),       // 14: millrace.v1.TreeExtent
-	(*TreeSegments)(nil),     // 15: millrace.v1.TreeSegments
-	(*TreeSecondaries)(nil),  // 16: millrace.v1.TreeSecondaries
-	(*TreeSynced)(nil),       // 17: millrace.v1.TreeSynced
-	(*TreeMove)(nil),         // 18: millrace.v1.TreeMove
-	(*TreeReplicas)(nil),     // 19: millrace.v1.TreeReplicas
-	(*TreeEncode)(nil),       // 20: millrace.v1.TreeEncode
-	(*SegmentEncoding)(nil),  // 21: millrace.v1.SegmentEncoding
-	(*TreeBackup)(nil),       // 22: millrace.v1.TreeBackup
-	(*TreeBury)(nil),         // 23: millrace.v1.TreeBury
-	(*TreePurge)(nil),        // 24: millrace.v1.TreePurge
-	(*TreeLock)(nil),         // 25: millrace.v1.TreeLock
-	(*LockRange)(nil),        // 26: millrace.v1.LockRange
-	(*TreeMoveLocks)(nil),    // 27: millrace.v1.TreeMoveLocks
-	(*TreeResult)(nil),       // 28: millrace.v1.TreeResult
-	(*TreeInode)(nil),        // 29: millrace.v1.TreeInode
-	(*TreeContent)(nil),      // 30: millrace.v1.TreeContent
-	(*TreeVolume)(nil),       // 31: millrace.v1.TreeVolume
-	(*TreeRounds)(nil),       // 32: millrace.v1.TreeRounds
-	(*StoredObject)(nil),     // 33: millrace.v1.StoredObject
-	(*TreeBelow)(nil),        // 34: millrace.v1.TreeBelow
-	(*TreeAdopt)(nil),        // 35: millrace.v1.TreeAdopt
-	(*TreeKey)(nil),          // 36: millrace.v1.TreeKey
-	(*TreePinned)(nil),       // 37: millrace.v1.TreePinned
-	(*TreeState)(nil),        // 38: millrace.v1.TreeState
-	(*TreeBacklog)(nil),      // 39: millrace.v1.TreeBacklog
-	(*TreeKeySteps)(nil),     // 40: millrace.v1.TreeKeySteps
-	(*TreeKeyStep)(nil),      // 41: millrace.v1.TreeKeyStep
-	(*TreeSegment)(nil),      // 42: millrace.v1.TreeSegment
-	(*TreeReplica)(nil),      // 43: millrace.v1.TreeReplica
-	(*TreeSession)(nil),      // 44: millrace.v1.TreeSession
-	(*TreeSnapshot)(nil),     // 45: millrace.v1.TreeSnapshot
-	(*SnapshotTotals)(nil),   // 46: millrace.v1.SnapshotTotals
-	(*TreeSchedule)(nil),     // 47: millrace.v1.TreeSchedule
-	(*TreeSnapshotStep)(nil), // 48: millrace.v1.TreeSnapshotStep
-	(*TreeNodes)(nil),        // 49: millrace.v1.TreeNodes
-	(*TreeNode)(nil),         // 50: millrace.v1.TreeNode
-	nil,                      // 51: millrace.v1.TreeCommit.HeadersEntry
-	nil,                      // 52: millrace.v1.TreeSynced.LengthsEntry
-	nil,                      // 53: millrace.v1.TreeContent.HeadersEntry
-	(*AttrChange)(nil),       // 54: millrace.v1.AttrChange
-	(*ClientUpload)(nil),     // 55: millrace.v1.ClientUpload
-	(*Truncation)(nil),       // 56: millrace.v1.Truncation
-	(*ClientParts)(nil),      // 57: millrace.v1.ClientParts
-	(*Xattr)(nil),            // 58: millrace.v1.Xattr
+	(TreeRange_Kind)(0),      // 2: millrace.v1.TreeRange.Kind
+	(TreeKeyStep_Kind)(0),    // 3: millrace.v1.TreeKeyStep.Kind
+	(*TreeOp)(nil),           // 4: millrace.v1.TreeOp
+	(*Stamp)(nil),            // 5: millrace.v1.Stamp
+	(*TreeName)(nil),         // 6: millrace.v1.TreeName
+	(*TreeMake)(nil),         // 7: millrace.v1.TreeMake
+	(*TreeLink)(nil),         // 8: millrace.v1.TreeLink
+	(*TreeUnlink)(nil),       // 9: millrace.v1.TreeUnlink
+	(*TreeRename)(nil),       // 10: millrace.v1.TreeRename
+	(*TreeSetAttr)(nil),      // 11: millrace.v1.TreeSetAttr
+	(*TreeCommit)(nil),       // 12: millrace.v1.TreeCommit
+	(*TreeWriterStep)(nil),   // 13: millrace.v1.TreeWriterStep
+	(*TreeRange)(nil),        // 14: millrace.v1.TreeRange
+	(*ByteRange)(nil),        // 15: millrace.v1.ByteRange
+	(*TreeKept)(nil),         // 16: millrace.v1.TreeKept
+	(*TreeExtent)(nil),       // 17: millrace.v1.TreeExtent
+	(*TreeSegments)(nil),     // 18: millrace.v1.TreeSegments
+	(*TreeSecondaries)(nil),  // 19: millrace.v1.TreeSecondaries
+	(*TreeSynced)(nil),       // 20: millrace.v1.TreeSynced
+	(*TreeMove)(nil),         // 21: millrace.v1.TreeMove
+	(*TreeReplicas)(nil),     // 22: millrace.v1.TreeReplicas
+	(*TreeEncode)(nil),       // 23: millrace.v1.TreeEncode
+	(*SegmentEncoding)(nil),  // 24: millrace.v1.SegmentEncoding
+	(*TreeBackup)(nil),       // 25: millrace.v1.TreeBackup
+	(*TreeBury)(nil),         // 26: millrace.v1.TreeBury
+	(*TreePurge)(nil),        // 27: millrace.v1.TreePurge
+	(*TreeLock)(nil),         // 28: millrace.v1.TreeLock
+	(*LockRange)(nil),        // 29: millrace.v1.LockRange
+	(*TreeMoveLocks)(nil),    // 30: millrace.v1.TreeMoveLocks
+	(*TreeResult)(nil),       // 31: millrace.v1.TreeResult
+	(*TreeInode)(nil),        // 32: millrace.v1.TreeInode
+	(*TreeContent)(nil),      // 33: millrace.v1.TreeContent
+	(*TreeVolume)(nil),       // 34: millrace.v1.TreeVolume
+	(*TreeRounds)(nil),       // 35: millrace.v1.TreeRounds
+	(*StoredObject)(nil),     // 36: millrace.v1.StoredObject
+	(*TreeBelow)(nil),        // 37: millrace.v1.TreeBelow
+	(*TreeAdopt)(nil),        // 38: millrace.v1.TreeAdopt
+	(*TreeKey)(nil),          // 39: millrace.v1.TreeKey
+	(*TreePinned)(nil),       // 40: millrace.v1.TreePinned
+	(*TreeState)(nil),        // 41: millrace.v1.TreeState
+	(*TreeBacklog)(nil),      // 42: millrace.v1.TreeBacklog
+	(*TreeKeySteps)(nil),     // 43: millrace.v1.TreeKeySteps
+	(*TreeKeyStep)(nil),      // 44: millrace.v1.TreeKeyStep
+	(*TreeSegment)(nil),      // 45: millrace.v1.TreeSegment
+	(*TreeReplica)(nil),      // 46: millrace.v1.TreeReplica
+	(*TreeSession)(nil),      // 47: millrace.v1.TreeSession
+	(*TreeSnapshot)(nil),     // 48: millrace.v1.TreeSnapshot
+	(*SnapshotTotals)(nil),   // 49: millrace.v1.SnapshotTotals
+	(*TreeSchedule)(nil),     // 50: millrace.v1.TreeSchedule
+	(*TreeSnapshotStep)(nil), // 51: millrace.v1.TreeSnapshotStep
+	(*TreeNodes)(nil),        // 52: millrace.v1.TreeNodes
+	(*TreeNode)(nil),         // 53: millrace.v1.TreeNode
+	nil,                      // 54: millrace.v1.TreeCommit.HeadersEntry
+	nil,                      // 55: millrace.v1.TreeSynced.LengthsEntry
+	nil,                      // 56: millrace.v1.TreeContent.HeadersEntry
+	(*AttrChange)(nil),       // 57: millrace.v1.AttrChange
+	(*ClientUpload)(nil),     // 58: millrace.v1.ClientUpload
+	(*Truncation)(nil),       // 59: millrace.v1.Truncation
+	(*ClientParts)(nil),      // 60: millrace.v1.ClientParts
+	(*Xattr)(nil),            // 61: millrace.v1.Xattr
 }
 var file_treestate_proto_depIdxs = []int32{
-	4,  // 0: millrace.v1.TreeOp.stamp:type_name -> millrace.v1.Stamp
-	34, // 1: millrace.v1.TreeOp.below:type_name -> millrace.v1.TreeBelow
-	6,  // 2: millrace.v1.TreeOp.make:type_name -> millrace.v1.TreeMake
-	7,  // 3: millrace.v1.TreeOp.link:type_name -> millrace.v1.TreeLink
-	8,  // 4: millrace.v1.TreeOp.unlink:type_name -> millrace.v1.TreeUnlink
-	9,  // 5: millrace.v1.TreeOp.rename:type_name -> millrace.v1.TreeRename
-	10, // 6: millrace.v1.TreeOp.set_attr:type_name -> millrace.v1.TreeSetAttr
-	11, // 7: millrace.v1.TreeOp.commit:type_name -> millrace.v1.TreeCommit
-	44, // 8: millrace.v1.TreeOp.open_session:type_name -> millrace.v1.TreeSession
-	15, // 9: millrace.v1.TreeOp.segments:type_name -> millrace.v1.TreeSegments
-	24, // 10: millrace.v1.TreeOp.purge:type_name -> millrace.v1.TreePurge
-	19, // 11: millrace.v1.TreeOp.replicas:type_name -> millrace.v1.TreeReplicas
-	22, // 12: millrace.v1.TreeOp.backup:type_name -> millrace.v1.TreeBackup
-	23, // 13: millrace.v1.TreeOp.bury:type_name -> millrace.v1.TreeBury
-	25, // 14: millrace.v1.TreeOp.lock:type_name -> millrace.v1.TreeLock
-	27, // 15: millrace.v1.TreeOp.move_locks:type_name -> millrace.v1.TreeMoveLocks
-	40, // 16: millrace.v1.TreeOp.key_steps:type_name -> millrace.v1.TreeKeySteps
-	48, // 17: millrace.v1.TreeOp.snapshot:type_name -> millrace.v1.TreeSnapshotStep
-	20, // 18: millrace.v1.TreeOp.encode:type_name -> millrace.v1.TreeEncode
-	12, // 19: millrace.v1.TreeOp.writer_step:type_name -> millrace.v1.TreeWriterStep
-	5,  // 20: millrace.v1.TreeMake.at:type_name -> millrace.v1.TreeName
-	54, // 21: millrace.v1.TreeMake.attr:type_name -> millrace.v1.AttrChange
-	5,  // 22: millrace.v1.TreeLink.at:type_name -> millrace.v1.TreeName
-	5,  // 23: millrace.v1.TreeUnlink.at:type_name -> millrace.v1.TreeName
-	5,  // 24: millrace.v1.TreeRename.from:type_name -> millrace.v1.TreeName
-	5,  // 25: millrace.v1.TreeRename.to:type_name -> millrace.v1.TreeName
-	54, // 26: millrace.v1.TreeSetAttr.attr:type_name -> millrace.v1.AttrChange
-	5,  // 27: millrace.v1.TreeSetAttr.at:type_name -> millrace.v1.TreeName
-	5,  // 28: millrace.v1.TreeCommit.at:type_name -> millrace.v1.TreeName
-	14, // 29: millrace.v1.TreeCommit.extents:type_name -> millrace.v1.TreeExtent
-	54, // 30: millrace.v1.TreeCommit.attr:type_name -> millrace.v1.AttrChange
-	51, // 31: millrace.v1.TreeCommit.headers:type_name -> millrace.v1.TreeCommit.HeadersEntry
-	17, // 32: millrace.v1.TreeCommit.synced:type_name -> millrace.v1.TreeSynced
-	55, // 33: millrace.v1.TreeCommit.upload:type_name -> millrace.v1.ClientUpload
-	56, // 34: millrace.v1.TreeCommit.truncation:type_name -> millrace.v1.Truncation
-	33, // 35: millrace.v1.TreeCommit.staged:type_name -> millrace.v1.StoredObject
-	1,  // 36: millrace.v1.TreeWriterStep.kind:type_name -> millrace.v1.TreeWriterStep.Kind
-	29, // 37: millrace.v1.TreeKept.inode:type_name -> millrace.v1.TreeInode
-	17, // 38: millrace.v1.TreeSegments.synced:type_name -> millrace.v1.TreeSynced
-	18, // 39: millrace.v1.TreeSegments.moves:type_name -> millrace.v1.TreeMove
-	16, // 40: millrace.v1.TreeSegments.secondaries:type_name -> millrace.v1.TreeSecondaries
-	52, // 41: millrace.v1.TreeSynced.lengths:type_name -> millrace.v1.TreeSynced.LengthsEntry
-	14, // 42: millrace.v1.TreeMove.to:type_name -> millrace.v1.TreeExtent
-	43, // 43: millrace.v1.TreeReplicas.verified:type_name -> millrace.v1.TreeReplica
-	43, // 44: millrace.v1.TreeReplicas.drop:type_name -> millrace.v1.TreeReplica
-	21, // 45: millrace.v1.TreeEncode.encoding:type_name -> millrace.v1.SegmentEncoding
-	26, // 46: millrace.v1.TreeLock.ranges:type_name -> millrace.v1.LockRange
-	29, // 47: millrace.v1.TreeResult.inode:type_name -> millrace.v1.TreeInode
-	26, // 48: millrace.v1.TreeResult.conflict:type_name -> millrace.v1.LockRange
-	56, // 49: millrace.v1.TreeInode.truncations:type_name -> millrace.v1.Truncation
-	53, // 50: millrace.v1.TreeContent.headers:type_name -> millrace.v1.TreeContent.HeadersEntry
-	57, // 51: millrace.v1.TreeContent.parts:type_name -> millrace.v1.ClientParts
-	33, // 52: millrace.v1.TreeContent.origin:type_name -> millrace.v1.StoredObject
-	32, // 53: millrace.v1.TreeVolume.rounds:type_name -> millrace.v1.TreeRounds
-	35, // 54: millrace.v1.TreeBelow.names:type_name -> millrace.v1.TreeAdopt
-	33, // 55: millrace.v1.TreeAdopt.object:type_name -> millrace.v1.StoredObject
-	54, // 56: millrace.v1.TreeAdopt.attr:type_name -> millrace.v1.AttrChange
-	38, // 57: millrace.v1.TreeKey.stored:type_name -> millrace.v1.TreeState
-	39, // 58: millrace.v1.TreeKey.pending:type_name -> millrace.v1.TreeBacklog
-	39, // 59: millrace.v1.TreeKey.next:type_name -> millrace.v1.TreeBacklog
-	37, // 60: millrace.v1.TreeKey.pinned:type_name -> millrace.v1.TreePinned
-	29, // 61: millrace.v1.TreePinned.inode:type_name -> millrace.v1.TreeInode
-	58, // 62: millrace.v1.TreePinned.xattrs:type_name -> millrace.v1.Xattr
-	38, // 63: millrace.v1.TreePinned.state:type_name -> millrace.v1.TreeState
-	39, // 64: millrace.v1.TreePinned.next:type_name -> millrace.v1.TreeBacklog
-	41, // 65: millrace.v1.TreeKeySteps.steps:type_name -> millrace.v1.TreeKeyStep
-	2,  // 66: millrace.v1.TreeKeyStep.kind:type_name -> millrace.v1.TreeKeyStep.Kind
-	38, // 67: millrace.v1.TreeKeyStep.state:type_name -> millrace.v1.TreeState
-	33, // 68: millrace.v1.TreeKeyStep.object:type_name -> millrace.v1.StoredObject
-	43, // 69: millrace.v1.TreeSegment.replicas:type_name -> millrace.v1.TreeReplica
-	21, // 70: millrace.v1.TreeSegment.encoding:type_name -> millrace.v1.SegmentEncoding
-	5,  // 71: millrace.v1.TreeSnapshot.at:type_name -> millrace.v1.TreeName
-	0,  // 72: millrace.v1.TreeSnapshot.method:type_name -> millrace.v1.SnapshotMethod
-	46, // 73: millrace.v1.TreeSnapshot.totals:type_name -> millrace.v1.SnapshotTotals
-	0,  // 74: millrace.v1.TreeSchedule.method:type_name -> millrace.v1.SnapshotMethod
-	47, // 75: millrace.v1.TreeSnapshotStep.schedule:type_name -> millrace.v1.TreeSchedule
-	45, // 76: millrace.v1.TreeSnapshotStep.submit:type_name -> millrace.v1.TreeSnapshot
-	49, // 77: millrace.v1.TreeSnapshotStep.add:type_name -> millrace.v1.TreeNodes
-	50, // 78: millrace.v1.TreeSnapshotStep.replace:type_name -> millrace.v1.TreeNode
-	46, // 79: millrace.v1.TreeSnapshotStep.publish:type_name -> millrace.v1.SnapshotTotals
-	28, // 80: millrace.v1.TreeSnapshotStep.fail:type_name -> millrace.v1.TreeResult
-	28, // 81: millrace.v1.TreeSnapshotStep.skip:type_name -> millrace.v1.TreeResult
-	50, // 82: millrace.v1.TreeNodes.nodes:type_name -> millrace.v1.TreeNode
-	29, // 83: millrace.v1.TreeNode.inode:type_name -> millrace.v1.TreeInode
-	58, // 84: millrace.v1.TreeNode.xattrs:type_name -> millrace.v1.Xattr
-	33, // 85: millrace.v1.TreeNode.origin:type_name -> millrace.v1.StoredObject
-	86, // [86:86] is the sub-list for method output_type
-	86, // [86:86] is the sub-list for method input_type
-	86, // [86:86] is the sub-list for extension type_name
-	86, // [86:86] is the sub-list for extension extendee
-	0,  // [0:86] is the sub-list for field type_name
+	5,  // 0: millrace.v1.TreeOp.stamp:type_name -> millrace.v1.Stamp
+	37, // 1: millrace.v1.TreeOp.below:type_name -> millrace.v1.TreeBelow
+	7,  // 2: millrace.v1.TreeOp.make:type_name -> millrace.v1.TreeMake
+	8,  // 3: millrace.v1.TreeOp.link:type_name -> millrace.v1.TreeLink
+	9,  // 4: millrace.v1.TreeOp.unlink:type_name -> millrace.v1.TreeUnlink
+	10, // 5: millrace.v1.TreeOp.rename:type_name -> millrace.v1.TreeRename
+	11, // 6: millrace.v1.TreeOp.set_attr:type_name -> millrace.v1.TreeSetAttr
+	12, // 7: millrace.v1.TreeOp.commit:type_name -> millrace.v1.TreeCommit
+	47, // 8: millrace.v1.TreeOp.open_session:type_name -> millrace.v1.TreeSession
+	18, // 9: millrace.v1.TreeOp.segments:type_name -> millrace.v1.TreeSegments
+	27, // 10: millrace.v1.TreeOp.purge:type_name -> millrace.v1.TreePurge
+	22, // 11: millrace.v1.TreeOp.replicas:type_name -> millrace.v1.TreeReplicas
+	25, // 12: millrace.v1.TreeOp.backup:type_name -> millrace.v1.TreeBackup
+	26, // 13: millrace.v1.TreeOp.bury:type_name -> millrace.v1.TreeBury
+	28, // 14: millrace.v1.TreeOp.lock:type_name -> millrace.v1.TreeLock
+	30, // 15: millrace.v1.TreeOp.move_locks:type_name -> millrace.v1.TreeMoveLocks
+	43, // 16: millrace.v1.TreeOp.key_steps:type_name -> millrace.v1.TreeKeySteps
+	51, // 17: millrace.v1.TreeOp.snapshot:type_name -> millrace.v1.TreeSnapshotStep
+	23, // 18: millrace.v1.TreeOp.encode:type_name -> millrace.v1.TreeEncode
+	13, // 19: millrace.v1.TreeOp.writer_step:type_name -> millrace.v1.TreeWriterStep
+	14, // 20: millrace.v1.TreeOp.range:type_name -> millrace.v1.TreeRange
+	6,  // 21: millrace.v1.TreeMake.at:type_name -> millrace.v1.TreeName
+	57, // 22: millrace.v1.TreeMake.attr:type_name -> millrace.v1.AttrChange
+	6,  // 23: millrace.v1.TreeLink.at:type_name -> millrace.v1.TreeName
+	6,  // 24: millrace.v1.TreeUnlink.at:type_name -> millrace.v1.TreeName
+	6,  // 25: millrace.v1.TreeRename.from:type_name -> millrace.v1.TreeName
+	6,  // 26: millrace.v1.TreeRename.to:type_name -> millrace.v1.TreeName
+	57, // 27: millrace.v1.TreeSetAttr.attr:type_name -> millrace.v1.AttrChange
+	6,  // 28: millrace.v1.TreeSetAttr.at:type_name -> millrace.v1.TreeName
+	6,  // 29: millrace.v1.TreeCommit.at:type_name -> millrace.v1.TreeName
+	17, // 30: millrace.v1.TreeCommit.extents:type_name -> millrace.v1.TreeExtent
+	57, // 31: millrace.v1.TreeCommit.attr:type_name -> millrace.v1.AttrChange
+	54, // 32: millrace.v1.TreeCommit.headers:type_name -> millrace.v1.TreeCommit.HeadersEntry
+	20, // 33: millrace.v1.TreeCommit.synced:type_name -> millrace.v1.TreeSynced
+	58, // 34: millrace.v1.TreeCommit.upload:type_name -> millrace.v1.ClientUpload
+	15, // 35: millrace.v1.TreeCommit.hole:type_name -> millrace.v1.ByteRange
+	59, // 36: millrace.v1.TreeCommit.truncation:type_name -> millrace.v1.Truncation
+	36, // 37: millrace.v1.TreeCommit.staged:type_name -> millrace.v1.StoredObject
+	1,  // 38: millrace.v1.TreeWriterStep.kind:type_name -> millrace.v1.TreeWriterStep.Kind
+	2,  // 39: millrace.v1.TreeRange.kind:type_name -> millrace.v1.TreeRange.Kind
+	15, // 40: millrace.v1.TreeRange.range:type_name -> millrace.v1.ByteRange
+	57, // 41: millrace.v1.TreeRange.attr:type_name -> millrace.v1.AttrChange
+	32, // 42: millrace.v1.TreeKept.inode:type_name -> millrace.v1.TreeInode
+	20, // 43: millrace.v1.TreeSegments.synced:type_name -> millrace.v1.TreeSynced
+	21, // 44: millrace.v1.TreeSegments.moves:type_name -> millrace.v1.TreeMove
+	19, // 45: millrace.v1.TreeSegments.secondaries:type_name -> millrace.v1.TreeSecondaries
+	55, // 46: millrace.v1.TreeSynced.lengths:type_name -> millrace.v1.TreeSynced.LengthsEntry
+	17, // 47: millrace.v1.TreeMove.to:type_name -> millrace.v1.TreeExtent
+	46, // 48: millrace.v1.TreeReplicas.verified:type_name -> millrace.v1.TreeReplica
+	46, // 49: millrace.v1.TreeReplicas.drop:type_name -> millrace.v1.TreeReplica
+	24, // 50: millrace.v1.TreeEncode.encoding:type_name -> millrace.v1.SegmentEncoding
+	29, // 51: millrace.v1.TreeLock.ranges:type_name -> millrace.v1.LockRange
+	32, // 52: millrace.v1.TreeResult.inode:type_name -> millrace.v1.TreeInode
+	29, // 53: millrace.v1.TreeResult.conflict:type_name -> millrace.v1.LockRange
+	59, // 54: millrace.v1.TreeInode.truncations:type_name -> millrace.v1.Truncation
+	15, // 55: millrace.v1.TreeInode.reservations:type_name -> millrace.v1.ByteRange
+	56, // 56: millrace.v1.TreeContent.headers:type_name -> millrace.v1.TreeContent.HeadersEntry
+	60, // 57: millrace.v1.TreeContent.parts:type_name -> millrace.v1.ClientParts
+	36, // 58: millrace.v1.TreeContent.origin:type_name -> millrace.v1.StoredObject
+	35, // 59: millrace.v1.TreeVolume.rounds:type_name -> millrace.v1.TreeRounds
+	38, // 60: millrace.v1.TreeBelow.names:type_name -> millrace.v1.TreeAdopt
+	36, // 61: millrace.v1.TreeAdopt.object:type_name -> millrace.v1.StoredObject
+	57, // 62: millrace.v1.TreeAdopt.attr:type_name -> millrace.v1.AttrChange
+	41, // 63: millrace.v1.TreeKey.stored:type_name -> millrace.v1.TreeState
+	42, // 64: millrace.v1.TreeKey.pending:type_name -> millrace.v1.TreeBacklog
+	42, // 65: millrace.v1.TreeKey.next:type_name -> millrace.v1.TreeBacklog
+	40, // 66: millrace.v1.TreeKey.pinned:type_name -> millrace.v1.TreePinned
+	32, // 67: millrace.v1.TreePinned.inode:type_name -> millrace.v1.TreeInode
+	61, // 68: millrace.v1.TreePinned.xattrs:type_name -> millrace.v1.Xattr
+	41, // 69: millrace.v1.TreePinned.state:type_name -> millrace.v1.TreeState
+	42, // 70: millrace.v1.TreePinned.next:type_name -> millrace.v1.TreeBacklog
+	44, // 71: millrace.v1.TreeKeySteps.steps:type_name -> millrace.v1.TreeKeyStep
+	3,  // 72: millrace.v1.TreeKeyStep.kind:type_name -> millrace.v1.TreeKeyStep.Kind
+	41, // 73: millrace.v1.TreeKeyStep.state:type_name -> millrace.v1.TreeState
+	36, // 74: millrace.v1.TreeKeyStep.object:type_name -> millrace.v1.StoredObject
+	46, // 75: millrace.v1.TreeSegment.replicas:type_name -> millrace.v1.TreeReplica
+	24, // 76: millrace.v1.TreeSegment.encoding:type_name -> millrace.v1.SegmentEncoding
+	6,  // 77: millrace.v1.TreeSnapshot.at:type_name -> millrace.v1.TreeName
+	0,  // 78: millrace.v1.TreeSnapshot.method:type_name -> millrace.v1.SnapshotMethod
+	49, // 79: millrace.v1.TreeSnapshot.totals:type_name -> millrace.v1.SnapshotTotals
+	0,  // 80: millrace.v1.TreeSchedule.method:type_name -> millrace.v1.SnapshotMethod
+	50, // 81: millrace.v1.TreeSnapshotStep.schedule:type_name -> millrace.v1.TreeSchedule
+	48, // 82: millrace.v1.TreeSnapshotStep.submit:type_name -> millrace.v1.TreeSnapshot
+	52, // 83: millrace.v1.TreeSnapshotStep.add:type_name -> millrace.v1.TreeNodes
+	53, // 84: millrace.v1.TreeSnapshotStep.replace:type_name -> millrace.v1.TreeNode
+	49, // 85: millrace.v1.TreeSnapshotStep.publish:type_name -> millrace.v1.SnapshotTotals
+	31, // 86: millrace.v1.TreeSnapshotStep.fail:type_name -> millrace.v1.TreeResult
+	31, // 87: millrace.v1.TreeSnapshotStep.skip:type_name -> millrace.v1.TreeResult
+	53, // 88: millrace.v1.TreeNodes.nodes:type_name -> millrace.v1.TreeNode
+	32, // 89: millrace.v1.TreeNode.inode:type_name -> millrace.v1.TreeInode
+	61, // 90: millrace.v1.TreeNode.xattrs:type_name -> millrace.v1.Xattr
+	36, // 91: millrace.v1.TreeNode.origin:type_name -> millrace.v1.StoredObject
+	92, // [92:92] is the sub-list for method output_type
+	92, // [92:92] is the sub-list for method input_type
+	92, // [92:92] is the sub-list for extension type_name
+	92, // [92:92] is the sub-list for extension extendee
+	0,  // [0:92] is the sub-list for field type_name
 }
 
 func init() { file_treestate_proto_init() }
@@ -6099,10 +6404,11 @@ func file_treestate_proto_init() {
 		(*TreeOp_Snapshot)(nil),
 		(*TreeOp_Encode)(nil),
 		(*TreeOp_WriterStep)(nil),
+		(*TreeOp_Range)(nil),
 	}
 	file_treestate_proto_msgTypes[2].OneofWrappers = []any{}
 	file_treestate_proto_msgTypes[8].OneofWrappers = []any{}
-	file_treestate_proto_msgTypes[45].OneofWrappers = []any{
+	file_treestate_proto_msgTypes[47].OneofWrappers = []any{
 		(*TreeSnapshotStep_Submit)(nil),
 		(*TreeSnapshotStep_Begin)(nil),
 		(*TreeSnapshotStep_Seen)(nil),
@@ -6121,8 +6427,8 @@ func file_treestate_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_treestate_proto_rawDesc), len(file_treestate_proto_rawDesc)),
-			NumEnums:      3,
-			NumMessages:   51,
+			NumEnums:      4,
+			NumMessages:   53,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -157,7 +157,7 @@ func TestEveryMethodAndRole(t *testing.T) {
 		readers + " worker admin:/b": "Acquire Renew Release SetLock TestLock WaitSnapshot",
 
 		readers + " worker admin:/b client": "Status Watch ReportClient Leader ListMasters ListUFS ListJobs ListSchedules ListRules Follow GetPass Activity ListReaders " +
-			"Lookup ReadDir InodeXattrs Change Space ListKept DiscardKept", // which are authorized by their inodes
+			"Lookup ReadDir InodeXattrs Change FindNext Space ListKept DiscardKept", // which are authorized by their inodes
 	} {
 		for name := range strings.FieldsSeq(names) {
 			allowed[name] = strings.Fields(who)

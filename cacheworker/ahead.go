@@ -103,7 +103,7 @@ func (f *openFile) Has(e block.Extent) bool { return f.w.tier.Has(f.t.FileID, e)
 // prefetch starts to fetch what is missing of e as want says, and returns how many bytes that
 // is. What cannot be started is left to the reads that come for it.
 func (w *Worker) prefetch(ctx context.Context, want fetch.Pages, e block.Extent) (started int64) {
-	if e.IsEmpty() {
+	if e.IsEmpty() || !w.layouts.IsOrdinary(want.Ticket) {
 		return 0
 	}
 	h, err := w.tier.Acquire(w.owners.FileOf(want.Ticket, want.Role), e)

@@ -6,6 +6,7 @@
 //
 //	internal/fetch       in-flight fetches into the tier, and the cache bypass
 //	internal/origin      where the bytes of a miss come from: peers, then the under-store
+//	internal/layout      the holes and edited files of trees, which are not cached (edited.go serves them)
 //	internal/admit       when a request or an item of a load may start
 //	internal/loader      the tasks of load jobs
 //	internal/copier      the tasks of copy jobs (copy.go connects it)

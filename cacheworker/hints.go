@@ -32,6 +32,9 @@ func (w *Worker) Prefetch(ctx context.Context, t *block.Ticket, o blockio.Prefet
 	if w.owners.Spreads(t) { // the other blocks have other owners
 		e.Length = min(e.Length, t.BlockSize)
 	}
+	if w.needsLayout(ctx, t, e) {
+		return nil
+	}
 	if n := w.prefetch(ctx, fetch.Pages{Ticket: t, Priority: admit.ReadAhead, Role: role}, e); n > 0 {
 		w.ahead.Prefetched(t.FileID, n)
 	}

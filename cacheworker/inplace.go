@@ -49,6 +49,8 @@ func (f *openFile) Place(ctx context.Context, req blockio.ReadRequest, mark uint
 	if missing > 0 {
 		if req.CachedOnly {
 			return false, errs.NotCached
+		} else if f.w.needsLayout(ctx, f.t, e) {
+			return false, nil
 		}
 		if found, err = f.w.demand(ctx, fetch.Pages{Ticket: f.t, Handle: h, First: first, End: end, Priority: u}); err != nil {
 			return false, err

@@ -116,11 +116,18 @@ func (f *openFile) Read(ctx context.Context, req blockio.ReadRequest, to blockio
 	if r.priority == admit.Read {
 		f.w.sem.NoteReader()
 	}
+	uncached := !r.cachedOnly && f.w.needsLayout(ctx, f.t, req.Extent)
 	r.fetchAnnounced(ctx)
 	for rest := req.Extent; !rest.IsEmpty(); {
 		piece := block.Extent{Offset: rest.Offset, Length: min(rest.Length, pieceSize-rest.Offset%pieceSize)}
 		rest = block.Extent{Offset: piece.End(), Length: rest.End() - piece.End()}
-		if err := r.piece(ctx, piece); err != nil {
+		var err error
+		if uncached {
+			err = byLayout(ctx, r, piece)
+		} else {
+			err = r.piece(ctx, piece)
+		}
+		if err != nil {
 			return err
 		}
 		f.served(req, piece)

@@ -19,6 +19,7 @@ import (
 	"millrace/blockio"
 	"millrace/cacheworker/internal/admit"
 	"millrace/cacheworker/internal/fetch"
+	"millrace/cacheworker/internal/layout"
 	"millrace/cacheworker/internal/loader"
 	"millrace/cacheworker/internal/mounttable"
 	"millrace/cacheworker/internal/native"
@@ -97,6 +98,7 @@ type Worker struct {
 	sem     *admit.Semaphore
 	peers   *origin.Peers
 	source  *origin.UnderStore // has every file at first hand; verification and repair ask no other
+	layouts *layout.Table
 	fetcher *fetch.Fetcher
 	loader  *loader.Loader
 
@@ -203,8 +205,9 @@ func (w *Worker) openMissPath(reg prometheus.Registerer) (err error) {
 		Tier: w.tier, Origin: origin.Chain{w.peers, w.source}, Placement: w.owners,
 		RequestSize: int64(w.cfg.FetchSize), Goroutines: min(w.cfg.FetchConcurrency, idleFetchers),
 	})
+	w.layouts = layout.NewTable(layout.Config{InTree: w.mounts.InTree, Extents: w.native.Extents})
 	w.loader = loader.New(loader.Config{
-		Worker: w.ID(), Tier: w.tier, Fetcher: w.fetcher, Source: w.source, Accept: w.acceptLoad,
+		Worker: w.ID(), Tier: w.tier, Fetcher: w.fetcher, Source: w.source, Layouts: w.layouts, Accept: w.acceptLoad,
 		Concurrency: w.cfg.LoadConcurrency, Capacity: w.capacity().most, Window: w.mounts.Window,
 	})
 	return errors.Join(err, registerSemaphore(reg, w.sem))

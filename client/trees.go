@@ -216,6 +216,9 @@ type NewInode struct {
 	// Under write-back:
 	Open  bool // the caller is going to write it, and ends that by a commit or by Closed
 	Plain bool // an object would be shown with this mode and owner too, so they need not outlast the upload
+
+	// Unnamed makes a regular file as O_TMPFILE does: it counts as removed from its name, and Link can give it one.
+	Unnamed bool
 }
 
 // Make makes an inode at a name that is free.
@@ -224,7 +227,14 @@ func (t *Trees) Make(ctx context.Context, at Name, n NewInode) (*Entry, error) {
 		At: at.message(), Type: n.Type, Attr: wire.FromChange(n.Attr), Device: n.Device,
 		Target: []byte(n.Target), Origin: []byte(n.Attr.Origin), Open: n.Open, Plain: n.Plain,
 	}
-	return seen(t.changeAt(ctx, at, &api.TreeOp{Change: &api.TreeOp_Make{Make: made}}))
+	if n.Unnamed {
+		made.Type, made.Unnamed = 0, true
+	}
+	e, err := seen(t.changeAt(ctx, at, &api.TreeOp{Change: &api.TreeOp_Make{Make: made}}))
+	if n.Unnamed && errors.Is(err, errs.Invalid) { // as from an earlier release
+		err = errs.Errorf(errs.Unsupported, "the leader makes no file without a name here: %s", err.Error())
+	}
+	return e, err
 }
 
 // Link gives an inode another name.

@@ -21,6 +21,12 @@ type kept struct {
 
 func (u *unit) isKept() bool { return u.state.Load()&unitKept != 0 }
 
+// Pins reports whether a rule pins the path of a file.
+func (s *Store) Pins(f File) bool {
+	z := s.rules.now().zoneAt(f.MountID, f.Path)
+	return z != nil && z.Pinned
+}
+
 // pins reports whether the zone, which may be nil, wants p kept.
 func (z *zone) pins(p *part) bool {
 	return z != nil && z.Pinned && p.state.Load()&(unitReplica|unitSuperseded) == 0

@@ -39,6 +39,17 @@ func (s *Store) VersionsOf(at Place) (Versions, bool) {
 	return Versions{}, false
 }
 
+// Newest returns the version of the file at a place that was cached last; the zero value if there is none.
+func (s *Store) Newest(at Place) (f File) {
+	for p := range s.paths.from(&part{mountID: at.MountID, text: at.Path}) {
+		if p.mountID != at.MountID || p.path() != at.Path {
+			break
+		}
+		f = p.asFile()
+	}
+	return f
+}
+
 // VersionsBelow yields those of the files at and below a place whose paths come after
 // the given one, in order. Replicas are left out.
 func (s *Store) VersionsBelow(at Place, after string) iter.Seq[Versions] {

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"path"
 	"regexp"
+	"strconv"
 	"strings"
 
 	"millrace/internal/size"
@@ -84,6 +85,14 @@ var treeTag = regexp.MustCompile(`^[0-9a-f]{1,16}\.[0-9a-f]{1,16}-1$`)
 
 // IsTreeTag reports whether a tag of an under-store with write-back names a version in its tree.
 func IsTreeTag(tag string) bool { return treeTag.MatchString(tag) }
+
+// ParseTreeTag returns the numbers in such a tag. Another text gives zeros, which name nothing.
+func ParseTreeTag(tag string) (content, version uint64) {
+	first, second, _ := strings.Cut(strings.TrimSuffix(tag, "-1"), ".")
+	content, _ = strconv.ParseUint(first, 16, 64)
+	version, _ = strconv.ParseUint(second, 16, 64)
+	return content, version
+}
 
 // StagedPrefix begins the name, at the under-store's root, of an object that has the bytes of a file which
 // did not fit on the workers' disks, until it is copied to the file's own key.

@@ -22,7 +22,7 @@ func FromAttr(a *attr.Attr) *api.Attr {
 			Number: i.Number, Type: i.Type, Links: i.Links, Device: i.Device, Bytes: i.Bytes,
 			Content: i.Content, Version: i.Version, Since: i.Since, Prior: i.Prior, Flocked: i.Flocked, RangeLocked: i.RangeLocked,
 			Unset: uint32(i.Unset), Dropped: i.Dropped, ReadOnly: i.ReadOnly, HasXattrs: i.HasXattrs, ObjectTag: []byte(i.ObjectTag),
-			Provisional: i.Provisional, Etag: i.ETag, Edited: i.Edited, Unclosed: i.Unclosed, Log: i.Log, Truncation: i.Truncation,
+			Provisional: i.Provisional, Etag: i.ETag, Edited: i.Edited, Unclosed: i.Unclosed, Log: i.Log, Truncation: i.Truncation, Reserved: i.Reserved,
 		}
 	}
 	return m
@@ -45,7 +45,7 @@ func ToAttr(m *api.Attr) *attr.Attr {
 			Content: i.GetContent(), Version: i.GetVersion(), Since: i.GetSince(), Prior: i.GetPrior(),
 			Flocked: i.GetFlocked(), RangeLocked: i.GetRangeLocked(), Unset: attr.Unset(i.GetUnset()), Dropped: i.GetDropped(),
 			ReadOnly: i.GetReadOnly(), HasXattrs: i.GetHasXattrs(), ObjectTag: string(i.GetObjectTag()), Provisional: i.GetProvisional(),
-			ETag: i.GetEtag(), Edited: i.GetEdited(), Unclosed: i.GetUnclosed(), Log: i.GetLog(), Truncation: i.GetTruncation(),
+			ETag: i.GetEtag(), Edited: i.GetEdited(), Unclosed: i.GetUnclosed(), Log: i.GetLog(), Truncation: i.GetTruncation(), Reserved: i.GetReserved(),
 		}
 	}
 	return a
@@ -71,10 +71,10 @@ func ToTime(ns int64) time.Time {
 func FromChange(c attr.Change) *api.AttrChange {
 	m := &api.AttrChange{Mode: c.Mode, Uid: c.UID, Gid: c.GID, Acl: fromACL(c.ACL), DefaultAcl: fromACL(c.DefaultACL), Umasked: c.Umasked}
 	if c.ATime != nil {
-		m.AtimeNs = new(c.ATime.UnixNano())
+		m.AtimeNs = new(attr.ClampTime(*c.ATime).UnixNano())
 	}
 	if c.MTime != nil {
-		m.MtimeNs = new(c.MTime.UnixNano())
+		m.MtimeNs = new(attr.ClampTime(*c.MTime).UnixNano())
 	}
 	for name, value := range c.Xattrs {
 		m.Xattrs = append(m.Xattrs, &api.Xattr{Name: []byte(name), Value: value})

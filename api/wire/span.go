@@ -17,3 +17,13 @@ func ToSpan(m *api.TreeExtent) block.Span {
 		Segment: m.GetSegment(), Position: m.GetPosition(), Skip: m.GetSkip(), Stride: m.GetStride(),
 	}
 }
+
+// FromExtent returns the message of e.
+func FromExtent(e block.Extent) *api.ByteRange {
+	return &api.ByteRange{Offset: e.Offset, Length: e.Length}
+}
+
+// ToExtent is the reverse of FromExtent.
+func ToExtent(m *api.ByteRange) block.Extent {
+	return block.Extent{Offset: m.GetOffset(), Length: m.GetLength()}
+}

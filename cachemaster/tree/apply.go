@@ -149,6 +149,8 @@ func (c *change) applyToVolume() error {
 		return c.answer(c.setAttr(op.GetSetAttr()))
 	case op.GetWriterStep() != nil:
 		return c.answer(c.stepWriter(op.GetWriterStep()))
+	case op.GetRange() != nil:
+		return c.answer(c.changeRange(op.GetRange()))
 	case op.GetSnapshot() != nil:
 		return c.stepSnapshot(op.GetSnapshot())
 	case op.GetKeySteps() != nil:

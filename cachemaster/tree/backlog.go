@@ -109,10 +109,16 @@ func (c *change) noteMade(n Inode, at place, op *api.TreeMake) {
 	}
 	n.Own = n.IsDir()
 	n.Plain = (n.IsDir() || n.Type() == syscall.S_IFREG) && (op.GetPlain() || proto.Size(op.GetAttr()) == 0) && len(at.dir.GetDefaultAcl()) == 0
-	c.saveInode(n)
+	if c.saveInode(n); !op.GetUnnamed() {
+		c.noteNamed(n, at, !op.GetOpen() || n.Type() != syscall.S_IFREG)
+	}
+}
+
+// noteNamed follows the first name of an inode.
+func (c *change) noteNamed(n Inode, at place, closed bool) {
 	k := c.key(KeyName(at.path, n))
 	k.reopen() // a pending delete is replaced by this file's upload
-	c.touchKey(k, n, &api.TreeBacklog{Closed: !op.GetOpen() || n.Type() != syscall.S_IFREG})
+	c.touchKey(k, n, &api.TreeBacklog{Closed: closed})
 }
 
 func (c *change) noteLinked(n Inode, at place) {

@@ -63,7 +63,7 @@ func (c *change) isOrphanedAppend(n Inode, op *api.TreeCommit) bool {
 func replacesAll(op *api.TreeCommit) bool { return op.Cut != nil && op.GetCut() == 0 }
 
 func (c *change) commitTo(n Inode, op *api.TreeCommit) error {
-	bytes := c.ownBytes(n) // the volume stops counting these, and counts what the file owns afterwards
+	bytes := c.charge(n) // the volume stops counting these, and counts what the file owns afterwards
 	c.result.Prior = n.GetVersion()
 	c.noteSynced(op.GetSynced())
 	if err := c.checkQuorums(op.GetExtents()); err != nil {
@@ -84,10 +84,9 @@ func (c *change) commitTo(n Inode, op *api.TreeCommit) error {
 	if op.GetStaged() != nil {
 		n.Bytes = n.GetSize()
 	}
-	if n.GetLinks() > 0 {
-		c.volume.Bytes += c.ownBytes(n) - bytes
-	} else if quota := c.op.GetQuotaBytes(); quota > 0 && c.ownBytes(n) > max(quota-c.volume.GetBytes(), bytes) {
-		return errs.Errorf(errs.NoSpace, "the removed file would exceed what the under-store's quota_bytes leaves")
+	n.forgetFilled()
+	if err := c.recharge(n, bytes); err != nil {
+		return err
 	}
 	n.MtimeNs, n.Draft, n.ObjectTag, n.Untimed = c.now, op.GetDraft(), nil, c.op.GetWriter() != 0 && replacesAll(op)
 	n.Plain = n.GetPlain() && !n.isChangedBy(op.GetAttr(), c.now)
@@ -145,6 +144,8 @@ func (c *change) write(n Inode, op *api.TreeCommit) error {
 	n.Version = c.nextNumber()
 	if op.Cut != nil && op.GetCut() < n.GetSize() {
 		n.Since, n.Size = n.GetVersion(), op.GetCut()
+	} else if op.GetHole() != nil {
+		n.Since = n.GetVersion()
 	}
 	content := c.contentToWrite(n, op)
 	var grown int64 // what the segments have more
@@ -153,7 +154,11 @@ func (c *change) write(n Inode, op *api.TreeCommit) error {
 		n.Bytes, grown = n.GetBytes()+bytes-dropped, grown+bytes-freed
 	}
 	if op.Cut != nil {
+		c.cutReservations(n, op)
 		replace(block.Extent{Offset: n.GetSize(), Length: block.MaxWritten}, 0)
+	}
+	if op.GetHole() != nil {
+		replace(wire.ToExtent(op.GetHole()), 0)
 	}
 	for _, e := range op.GetExtents() {
 		span := wire.ToSpan(e)
@@ -167,6 +172,7 @@ func (c *change) write(n Inode, op *api.TreeCommit) error {
 		if span.Offset < n.GetSize() {
 			n.Since = n.GetVersion()
 		}
+		n.Reserved -= c.reservedIn(n, span.Extent)
 		replace(span.Extent, span.Length)
 		if err := c.insert(n.GetContent(), span); err != nil {
 			return err
@@ -193,7 +199,7 @@ func (c *change) contentToWrite(n Inode, op *api.TreeCommit) *api.TreeContent {
 		if content.GetUsers() == 0 && old > c.volume.GetFrozen() && !c.overwritesPinned(n, op) {
 			return content
 		}
-		c.copyContent(n, content, n.GetVersion())
+		c.copyContent(n, n.GetVersion())
 	}
 	if n.Content = n.GetVersion(); old != 0 {
 		c.discard(old)

@@ -29,17 +29,16 @@ func (t *Tx) relatives(content uint64) (others []uint64) {
 	return others
 }
 
-// copyExtents gives a new content the extents of another one, whose family it joins.
-func (t *Tx) copyExtents(from, to uint64) {
-	for _, span := range slices.Collect(t.Spans(from, block.Extent{Length: block.MaxWritten})) {
-		t.putSpan(to, span)
+// relate has a content join the family of another one, which founds it if need be.
+func (t *Tx) relate(from, to uint64) {
+	if t.familyOf(from) == 0 {
+		t.joinFamily(from, from)
 	}
-	family := t.familyOf(from)
-	if family == 0 {
-		family = from
-		t.joinFamily(from, family)
+	if content := need[api.TreeContent](t, key(contents, from)); content.GetCharged() > 0 { // the family counts the same bytes
+		content.Charged = 0
+		t.save(key(contents, from), content)
 	}
-	t.joinFamily(to, family)
+	t.joinFamily(to, t.familyOf(from))
 }
 
 func (t *Tx) joinFamily(content, family uint64) {

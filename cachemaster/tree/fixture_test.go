@@ -120,6 +120,8 @@ func opOf(change proto.Message) *api.TreeOp {
 		op.Change = &api.TreeOp_Encode{Encode: c}
 	case *api.TreeWriterStep:
 		op.Change = &api.TreeOp_WriterStep{WriterStep: c}
+	case *api.TreeRange:
+		op.Change = &api.TreeOp_Range{Range: c}
 	case *api.TreeBackup:
 		op.Change = &api.TreeOp_Backup{Backup: c}
 	}
@@ -367,7 +369,7 @@ func (f *fixture) checkInodes(d *derived) {
 		}
 		f.require(int(n.GetXattrBytes()) == xattrBytes, "inode %v has %d bytes of extended attributes", n, xattrBytes)
 		if n.GetLinks() > 0 {
-			d.quota, d.count = d.quota+f.ownBytes(n), d.count+1
+			d.quota, d.count = d.quota+f.charge(n), d.count+1
 			f.checkNames(d, n)
 		}
 	}

@@ -127,7 +127,7 @@ func (c *change) nameNode(job Snapshot, n Inode, at place) error {
 func (c *change) fillNode(job Snapshot, n Inode, node *api.TreeNode) error {
 	n.Volume, n.Snapshot, n.ReadOnly = job.GetVolume(), job.ID, !job.GetClone()
 	n.Links, n.Subdirs, n.XattrBytes, n.Flocked, n.RangeLocked, n.Provisional = 0, 0, 0, false, false, false
-	n.Edited, n.Unclosed, n.Log, n.Truncations = false, false, false, nil
+	n.Edited, n.Unclosed, n.Log, n.Truncations, n.Reservations, n.Reserved = false, false, false, nil, nil, 0
 	n.Version, n.Since = cmp.Or(n.GetVersion(), n.ID), cmp.Or(n.GetSince(), n.ID)
 	c.volume.Inodes++
 	for _, x := range node.GetXattrs() {

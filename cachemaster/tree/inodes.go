@@ -14,6 +14,7 @@ import (
 	"millrace/api/wire"
 	"millrace/internal/attr"
 	"millrace/internal/errs"
+	"millrace/ufs"
 )
 
 const (
@@ -54,7 +55,7 @@ func (n Inode) Attr() *attr.Attr {
 		ATime: time.Unix(0, n.GetAtimeNs()), CTime: time.Unix(0, n.GetCtimeNs()),
 		ACL: attr.ACL(n.GetAcl()), DefaultACL: attr.ACL(n.GetDefaultAcl()), KeepsACLs: true,
 		Inode: &attr.Inode{
-			Number: n.ID, Type: n.Type(), Links: n.HardLinks(), Device: n.GetDevice(), Bytes: n.GetBytes(),
+			Number: n.ID, Type: n.Type(), Links: n.HardLinks(), Device: n.GetDevice(), Bytes: n.GetBytes(), Reserved: n.GetReserved(),
 			Content: n.GetContent(), Version: n.GetVersion(), Since: n.GetSince(), Flocked: n.GetFlocked(), RangeLocked: n.GetRangeLocked(),
 			Unset: attr.Unset(n.GetUnset()), Dropped: n.GetDropped(), Opaque: n.GetOpaque(),
 			ReadOnly: n.GetReadOnly(), HasXattrs: n.GetXattrBytes() > 0, ObjectTag: string(n.GetObjectTag()), Provisional: n.GetProvisional(),
@@ -80,12 +81,7 @@ func (n Inode) TagFor(want []byte) string {
 }
 
 // ParseTag is the reverse of Inode.Tag. Another text gives zeros, which name nothing.
-func ParseTag(tag string) (content, version uint64) {
-	first, second, _ := strings.Cut(strings.TrimSuffix(tag, "-1"), ".")
-	content, _ = strconv.ParseUint(first, 16, 64)
-	version, _ = strconv.ParseUint(second, 16, 64)
-	return content, version
-}
+func ParseTag(tag string) (content, version uint64) { return ufs.ParseTreeTag(tag) }
 
 // checkTag refuses another version than the wanted one, unless none is wanted.
 func (n Inode) checkTag(want []byte) error {

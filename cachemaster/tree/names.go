@@ -136,13 +136,16 @@ func (c *change) retire(n Inode) {
 	c.saveInode(n)
 	c.discard(n.ID)
 	c.volume.Inodes--
-	c.volume.Bytes -= c.ownBytes(n)
+	c.volume.Bytes -= c.charge(n)
 }
 
 func (c *change) make(op *api.TreeMake) (Inode, error) {
 	at, err := c.freePlace(op.GetAt())
 	if err != nil {
 		return Inode{}, err
+	}
+	if op.GetUnnamed() {
+		op.Type = syscall.S_IFREG
 	}
 	types := []uint32{syscall.S_IFREG, syscall.S_IFDIR, syscall.S_IFLNK, syscall.S_IFIFO, syscall.S_IFSOCK, syscall.S_IFCHR, syscall.S_IFBLK}
 	switch target := op.GetTarget(); {
@@ -165,8 +168,32 @@ func (c *change) make(op *api.TreeMake) (Inode, error) {
 		}
 		c.saveInode(n)
 	}
-	c.noteMade(n, at, op)
+	if c.noteMade(n, at, op); op.GetUnnamed() {
+		return n, c.unname(n, at)
+	}
 	return n, nil
+}
+
+// unname removes a new file, in such a way that it can be linked.
+func (c *change) unname(n Inode, at place) error {
+	at.there = n
+	err := c.remove(at)
+	n.Unnamed = c.Counter() // the last number went to its removal
+	c.saveInode(n)
+	return err
+}
+
+// giveFirstName is the reverse of unname.
+func (c *change) giveFirstName(n Inode, at place) {
+	c.delete(key(removals, n.GetUnnamed()))
+	n.Unnamed = 0
+	c.attach(n, at)
+	c.volume.Inodes++
+	c.volume.Bytes += c.charge(n)
+	c.nextNumber() // for Verify
+	if c.volume.GetWriteBack() {
+		c.noteNamed(n, at, true)
+	}
 }
 
 // newInode makes an inode with a name, the usual mode and the owner of its directory.
@@ -201,6 +228,9 @@ func (c *change) link(op *api.TreeLink) (Inode, error) {
 		return n, errs.Errorf(errs.CrossStore, "it belongs to a snapshot")
 	case n.IsDir():
 		return n, errs.Errorf(errs.IsDir, "a directory has only one name")
+	case n.GetUnnamed() != 0:
+		c.giveFirstName(n, at)
+		return n, nil
 	case n.GetLinks() == 0:
 		return n, errs.NotFound
 	}

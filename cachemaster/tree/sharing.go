@@ -2,8 +2,10 @@ package tree
 
 import (
 	"math"
+	"slices"
 
 	"millrace/api"
+	"millrace/block"
 	"millrace/internal/errs"
 )
 
@@ -11,7 +13,7 @@ import (
 // extents, or is read from its origin: an object of another under-store. Whatever changes these counts or what the volume is
 // charged also takes a number, by which Verify knows that its sums are not of one moment.
 
-// ownBytes returns what the volume counts for a file that has a name. The bytes of a content that is
+// ownBytes returns the bytes of extents that count for a file. Those of a content that is
 // shared or has a family count apart from its files, until it is freed.
 func (t *Tx) ownBytes(n Inode) int64 {
 	if n.GetContent() != 0 && (t.contentOf(n).GetUsers() > 0 || t.familyOf(n.GetContent()) != 0) {
@@ -38,15 +40,12 @@ func (c *change) share(n Inode) error {
 }
 
 // copyContent gives a file, whose content must not change, a copy of that with a new ID.
-func (c *change) copyContent(n Inode, old *api.TreeContent, id uint64) {
-	if old.GetCharged() > 0 { // the family counts the same bytes
-		unchanged := c.contentOf(n)
-		unchanged.Charged = 0
-		c.save(key(contents, n.GetContent()), unchanged)
-	} else {
-		c.volume.Bytes += c.ownBytes(n) // see commitTo
+func (c *change) copyContent(n Inode, id uint64) {
+	c.volume.Bytes += c.ownBytes(n) // see commitTo
+	for _, span := range slices.Collect(c.Spans(n.GetContent(), block.Extent{Length: block.MaxWritten})) {
+		c.putSpan(id, span)
 	}
-	c.copyExtents(n.GetContent(), id)
+	c.relate(n.GetContent(), id)
 }
 
 // leave takes a user from a content, and reports whether it has others.

@@ -124,7 +124,7 @@ func (v *verifier) inode(id uint64) {
 		v.totals[n.GetVolume()] = &api.TreeVolume{}
 	}
 	v.totals[n.GetVolume()].Inodes++
-	v.totals[n.GetVolume()].Bytes += v.Tx().ownBytes(n)
+	v.totals[n.GetVolume()].Bytes += v.Tx().charge(n)
 	v.verified.Inodes++
 	if v.names(n); n.IsDir() {
 		v.entries(n)

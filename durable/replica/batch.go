@@ -33,12 +33,14 @@ type Batch struct {
 
 	session   uint64              // that holds them all; 0 before the first
 	segments  map[uint64]*primary // that it has bytes in
+	appended  map[uint64]int64    // to each of those, also what was overwritten since
+	held      int64               // the sum of these
 	own, full *primary            // the one of its own, and the one before that; may be nil
 }
 
 // NewBatch returns an empty batch in a volume. The caller calls Release.
 func (n *Node) NewBatch(volume uint64) *Batch {
-	return &Batch{node: n, use: purpose{volume: volume}, segments: make(map[uint64]*primary)}
+	return &Batch{node: n, use: purpose{volume: volume}, segments: make(map[uint64]*primary), appended: make(map[uint64]int64)}
 }
 
 // Len returns the number of its spans.
@@ -56,7 +58,8 @@ func (b *Batch) Write(ctx context.Context, inode uint64, offset int64, data []by
 	}
 	span.Offset = offset
 	b.Punch(span.Extent)
-	b.bytes += span.Length
+	b.bytes, b.held = b.bytes+span.Length, b.held+span.Length
+	b.appended[span.Segment] += span.Length
 	if before, ok := b.spans.Get(span.Offset); ok {
 		if joined, ok := before.Join(span); ok {
 			b.spans.Delete(span.Offset)
@@ -250,8 +253,7 @@ func (b *Batch) rewrite(ctx context.Context, lost []uint64, begun func()) error 
 		}
 	}
 	for _, id := range lost {
-		b.node.holds.put(b.segments[id])
-		delete(b.segments, id)
+		b.drop(id)
 	}
 	return nil
 }
@@ -262,13 +264,37 @@ func (b *Batch) Trim() {
 	for span := range b.Within(block.Extent{Length: block.MaxWritten}) {
 		delete(idle, span.Segment)
 	}
-	for id, p := range idle {
-		if b.node.holds.put(p); p == b.own {
-			b.node.holds.retire(p)
-			b.own = nil
-		}
-		delete(b.segments, id)
+	for id := range idle {
+		b.drop(id)
 	}
+}
+
+// Compact copies its bytes out of the emptiest segments, until what was overwritten or punched is at most a third
+// of them and one segment. After ErrPending it goes on where it was.
+func (b *Batch) Compact(ctx context.Context) error {
+	for b.held-b.bytes > b.bytes/3+block.MaxSegment {
+		dead := maps.Clone(b.appended)
+		for span := range b.Within(block.Extent{Length: block.MaxWritten}) {
+			dead[span.Segment] -= span.Length
+		}
+		worst := slices.MaxFunc(slices.Collect(maps.Keys(dead)), func(x, y uint64) int { return cmp.Compare(dead[x]*b.appended[y], dead[y]*b.appended[x]) })
+		if err := b.rewrite(ctx, []uint64{worst}, func() {}); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// drop lets go of a segment in which it has no bytes any more.
+func (b *Batch) drop(id uint64) {
+	p := b.segments[id]
+	if b.node.holds.put(p); p == b.own {
+		b.node.holds.retire(p)
+		b.own = nil
+	}
+	b.held -= b.appended[id]
+	delete(b.appended, id)
+	delete(b.segments, id)
 }
 
 // Release lets go of the segments, after the commit or in its place. It is called once.

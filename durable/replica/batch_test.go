@@ -1,10 +1,12 @@
 package replica
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"io"
 	"log/slog"
+	"math/rand/v2"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -132,6 +134,31 @@ func TestOnlyLargeFilesGetSegmentsWhileManyAreOpen(t *testing.T) {
 			if own := b.own != nil; own != (b.Bytes() > block.MaxSegment) {
 				t.Fatalf("with %d bytes it has a segment of its own: %v", b.Bytes(), own)
 			}
+		}
+		must.OK(t, b.Commit(t.Context(), func([]*api.TreeSynced) ([]uint64, error) { return nil, nil }))
+	})
+}
+
+func TestOverwrittenBytesHoldNoSegments(t *testing.T) {
+	testmode.Long(t)
+	t.Parallel()
+	rng := rand.New(rand.NewPCG(uint64(testmode.Seed(t)), 0))
+	synctest.Test(t, func(t *testing.T) {
+		n := newPairedNode(t, &pair{})
+		defer n.tasks.Close()
+		b, want, got := n.NewBatch(1), make([]byte, 8<<20), make([]byte, 8<<20)
+		defer b.Release()
+		for i := range 5 * block.MaxSegment / block.MaxRecord {
+			off := i*4096 + rng.IntN(1<<20) // some bytes of each segment stay
+			data := bytes.Repeat([]byte{byte(i)}, block.MaxRecord)
+			copy(want[off:], data)
+			must.OK(t, errors.Join(b.Compact(t.Context()), b.Write(t.Context(), 1, int64(off), data)))
+			if len(b.segments) > 2 {
+				t.Fatalf("%d bytes hold %d segments", b.Bytes(), len(b.segments))
+			}
+		}
+		if must.OK(t, b.Read(got, 0)); !bytes.Equal(got, want) {
+			t.Error("compaction has changed the bytes")
 		}
 		must.OK(t, b.Commit(t.Context(), func([]*api.TreeSynced) ([]uint64, error) { return nil, nil }))
 	})

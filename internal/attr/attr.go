@@ -8,6 +8,7 @@ package attr
 import (
 	"cmp"
 	"maps"
+	"math"
 	"time"
 )
 
@@ -97,6 +98,8 @@ type Inode struct {
 	Log bool
 	// Truncation is the ID of the last O_TRUNC that has not taken effect yet; 0 if there is none.
 	Truncation uint64
+	// Reserved is what fallocate(2) has set aside beyond Bytes.
+	Reserved int64
 
 	// Unset is 0 outside of write-back.
 	Unset Unset
@@ -175,4 +178,13 @@ func (c Change) Then(next Change) Change {
 		maps.Copy(both.Xattrs, next.Xattrs)
 	}
 	return both
+}
+
+// ClampTime returns the nearest time that 64 bits of nanoseconds can hold: from 1677 to 2262.
+func ClampTime(t time.Time) time.Time {
+	const limit = math.MaxInt64 / int64(time.Second)
+	if s := t.Unix(); s < -limit || s >= limit {
+		return time.Unix(min(max(s, -limit), limit), 0)
+	}
+	return t
 }

@@ -85,6 +85,8 @@ const (
 	UploadETags = "upload-etags"
 	// Truncations has trees order an O_TRUNC when it is called, and keep the versions that logs displace.
 	Truncations = "pending-truncations"
+	// Allocation has trees punch holes, reserve space, share extents between files, and make files without a name.
+	Allocation = "allocation"
 )
 
 // Feature is something that all members of some kinds must know before it is
@@ -137,6 +139,7 @@ func All() []Feature {
 		{Name: Provisional, Does: "shows new WebHDFS files before they are closed", Workers: true},
 		{Name: UploadETags, Does: "keeps the ETags and parts of S3 uploads to native paths"},
 		{Name: Truncations, Does: "orders O_TRUNC between mounts", Workers: true},
+		{Name: Allocation, Does: "has fallocate, copy_file_range and O_TMPFILE in trees"},
 	}
 }
 

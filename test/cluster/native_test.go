@@ -178,7 +178,7 @@ func TestNativeOnTwoHosts(t *testing.T) {
 	for name, test := range map[string]func(*testing.T, twoHosts){
 		"close-to-open": opensSeeCloses, "log": hostsAppendToOneLog, "ranges": hostsWriteOneFile, "programs": programsTakeTurns,
 		"borders": storesStayApart, "quota": quotasAreEnforced, "options": optionsGuardData, "sdk": sdkWritesNativeFiles,
-		"versions": readersSeeWholeVersions,
+		"versions": readersSeeWholeVersions, "edits": editsAreNotCached, "holes": holesAreNotCached, "allocation": allocationsCountOnce,
 	} {
 		t.Run(name, func(t *testing.T) {
 			dir := "/scratch/" + name + "/"

@@ -37,6 +37,12 @@ func librariesShareFiles(s *site) {
 	s.script(python, "libraries.py", s.path(""), s.elsewhere(""))
 }
 
+func filesHaveExtents(s *site) {
+	testenv.RequireCommand(s.t, "python3", "--version")
+	s.script("python3", "extents.py", s.path(""), s.elsewhere(""))
+	s.has("named", "whole and more")
+}
+
 func replacedDirectoryHasNoLinks(s *site) {
 	s.sh(`mkdir new old; exec 3<old 4<new; mv -T new old; test "$(stat -c %h - <&3)" = 0; test "$(stat -c %h - <&4)" != 0`)
 }

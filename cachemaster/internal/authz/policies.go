@@ -157,6 +157,7 @@ func treePolicies() map[string]policy {
 		api.TreeService_ReadDir_FullMethodName:     anyone,
 		api.TreeService_InodeXattrs_FullMethodName: anyone,
 		api.TreeService_Space_FullMethodName:       anyone,
+		api.TreeService_FindNext_FullMethodName:    anyone,
 		api.TreeService_ListKept_FullMethodName:    anyone,
 		api.TreeService_DiscardKept_FullMethodName: {audited: true},
 		api.TreeService_Change_FullMethodName:      {audited: true},

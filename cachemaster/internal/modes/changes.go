@@ -60,6 +60,8 @@ func (c *Checker) rename(from, to place) error {
 func (c *Checker) hardLink(from, to place) error {
 	if c.account.Owns(from.attr) {
 		return c.make(to)
+	} else if from.removed {
+		return errRemoved
 	}
 	return cmp.Or(c.read(from), c.write(from), c.make(to))
 }

@@ -9,6 +9,7 @@ import (
 	"millrace/api/wire"
 	"millrace/cachemaster/fsm"
 	"millrace/cachemaster/namespace"
+	"millrace/internal/access"
 	"millrace/internal/attr"
 )
 
@@ -47,6 +48,11 @@ func (c *Checker) TreeOp(ctx context.Context, m fsm.Mount, op *api.TreeOp) (err 
 		commit.Attr, err = onWire(c.commit(o.place(ctx, commit.GetInode(), commit.GetAt()), wire.ToChange(commit.GetAttr())))
 	case *api.TreeOp_WriterStep:
 		_, err = c.commit(o.place(ctx, change.WriterStep.GetInode(), nil), attr.Change{})
+	case *api.TreeOp_Range:
+		r := change.Range
+		if r.Attr, err = onWire(c.commit(o.place(ctx, r.GetInode(), nil), attr.Change{})); err == nil && r.GetSource() != 0 {
+			err = c.Inode(ctx, r.GetSource(), access.MayRead)
+		}
 	case *api.TreeOp_Snapshot:
 		if job := change.Snapshot.GetSubmit(); job != nil {
 			err = c.make(o.place(ctx, 0, job.GetAt()))

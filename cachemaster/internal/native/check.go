@@ -27,8 +27,8 @@ type check struct {
 	dropped bool
 }
 
-func (c *check) authorize(op *api.TreeOp) error {
-	var err error
+// each authorizes the names and inodes of an operation one by one.
+func (c *check) each(op *api.TreeOp) (err error) {
 	switch rename := op.GetRename(); {
 	case op.GetMake() != nil && !op.GetMake().GetProvisional(): // see Service.Edit
 		c.verb, err = "make", c.name(op.GetMake().GetAt())
@@ -40,6 +40,8 @@ func (c *check) authorize(op *api.TreeOp) error {
 		c.verb, err = "set_attr", c.inode(op.GetSetAttr().GetInode())
 	case op.GetWriterStep() != nil:
 		c.verb, err = "write", c.inode(op.GetWriterStep().GetInode())
+	case op.GetRange() != nil:
+		c.verb, err = "write", c.changeOfRange(op.GetRange())
 	case op.GetLink() != nil:
 		c.verb, err = "link", cmp.Or(c.inode(op.GetLink().GetInode()), c.name(op.GetLink().GetAt()))
 	case rename != nil:
@@ -47,6 +49,11 @@ func (c *check) authorize(op *api.TreeOp) error {
 	default:
 		return errs.Errorf(errs.Unsupported, "this master knows no such change of a tree")
 	}
+	return err
+}
+
+func (c *check) authorize(op *api.TreeOp) error {
+	err := c.each(op)
 	if err != nil {
 		return err
 	}

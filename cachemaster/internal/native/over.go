@@ -194,10 +194,15 @@ func (s *Service) publish(ctx context.Context, o *over, result *api.TreeResult, 
 			return err
 		}
 	}
-	if o.mount.Options[ufs.OptionWrite] == ufs.WriteBack || o.op.GetMake().GetOpen() || o.op.GetCommit().GetOpen() || result.GetNeedsCopyUp() {
+	if o.mount.Options[ufs.OptionWrite] == ufs.WriteBack || leavesOpen(o.op) || result.GetNeedsCopyUp() {
 		return nil
 	}
 	return s.writeThrough(ctx, o.mount, slices.Concat(paths, trees))
+}
+
+// leavesOpen reports whether a close is to follow an operation.
+func leavesOpen(op *api.TreeOp) bool {
+	return op.GetMake().GetOpen() || op.GetCommit().GetOpen() || op.GetRange() != nil
 }
 
 // reachesBelow reports whether an operation on n outdates what is cached below its names.

@@ -5,6 +5,7 @@ import (
 	"crypto/hmac"
 	"errors"
 	"syscall"
+	"time"
 
 	"millrace/api"
 	"millrace/api/wire"
@@ -191,12 +192,23 @@ func (s *Server) Extents(ctx context.Context, r *api.ExtentsRequest) (*api.Exten
 		if reply.Object = content.GetOrigin(); reply.GetObject() != nil {
 			return nil
 		}
+		if n.GetContent() == id {
+			s.addUse(n, reply)
+		}
 		return s.addPlaces(t, id, wanted, reply)
 	})
 	if err == nil && r.GetSize() > 0 {
 		err = s.mayUse(modes.Resume(ctx, r.GetRights().GetAccount()), inode, access.MayRead)
 	}
 	return reply, err
+}
+
+// addUse says what a worker decides by whether to cache a version of n.
+func (s *Service) addUse(n tree.Inode, reply *api.ExtentsReply) {
+	reply.Holes, reply.Since = n.GetSize()-n.GetBytes(), n.GetSince()
+	if n.GetEdited() || n.GetUnclosed() {
+		reply.EditedMs = new(s.Clock.Now().Sub(time.Unix(0, n.GetCtimeNs())).Abs().Milliseconds())
+	}
 }
 
 // readInode returns the file through which a content is read. That may be none: a content outlives

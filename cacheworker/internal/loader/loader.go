@@ -19,6 +19,7 @@ import (
 	"millrace/block"
 	"millrace/cacheworker/internal/admit"
 	"millrace/cacheworker/internal/fetch"
+	"millrace/cacheworker/internal/layout"
 	"millrace/cacheworker/internal/origin"
 	"millrace/internal/errs"
 	"millrace/loadjob"
@@ -35,6 +36,7 @@ type Config struct {
 	Tier    *tier.Store
 	Fetcher *fetch.Fetcher
 	Source  origin.Origin // what pages are verified against; no cache
+	Layouts *layout.Table
 	// Accept checks a ticket, and returns when the tier knows the rules for its mount.
 	Accept func(context.Context, *block.Ticket) error
 	// Window returns the window of a mount's requests.

@@ -40,7 +40,7 @@ func (k *task) Load(ctx context.Context, t *block.Ticket, e block.Extent) (loade
 	if err := k.Tier.Admits(tier.FileOf(t), k.medium); err != nil {
 		return 0, 0, errs.Wrap(err, "load", t.Path)
 	}
-	loaded, cached, err = k.load(ctx, t, e)
+	loaded, cached, err = k.loadData(ctx, t, e)
 	if refusal, ok := errors.AsType[*tier.RuleError](err); ok {
 		err = errs.E(errs.KindOf(err), "", "", fmt.Errorf("worker %s: %w", k.Worker, refusal))
 	} else if errors.Is(err, errs.NoSpace) {
@@ -81,7 +81,25 @@ type piece struct {
 	missing    int64 // bytes that were not cached
 }
 
-// load does for one item all that its task says.
+// loadData loads an item without its holes, which count as cached.
+func (k *task) loadData(ctx context.Context, t *block.Ticket, e block.Extent) (loaded, cached int64, _ error) {
+	if k.Layouts.IsOrdinary(t) {
+		return k.load(ctx, t, e)
+	}
+	for part := range k.Layouts.Parts(ctx, t, e.Intersect(t.Geometry().Whole())) {
+		if part.Hole {
+			cached += part.Length
+			continue
+		}
+		fetched, found, err := k.load(ctx, t, part.Extent)
+		if loaded, cached = loaded+fetched, cached+found; err != nil {
+			return loaded, cached, err
+		}
+	}
+	return loaded, cached, nil
+}
+
+// load does for a range all that its task says.
 func (k *task) load(ctx context.Context, t *block.Ticket, e block.Extent) (loaded, cached int64, err error) {
 	if loaded, cached, err = k.fill(ctx, t, e); err != nil {
 		return loaded, cached, err

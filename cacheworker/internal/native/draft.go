@@ -65,7 +65,10 @@ func (d *draft) change(ctx context.Context, r Request, data []byte) error {
 		if err := d.awaitSpill(ctx, rest); err != nil {
 			return err
 		}
-		d.batch.Punch(rest)
+		had := d.batch.Bytes()
+		if d.batch.Punch(rest); d.batch.Bytes() < had {
+			d.batch.Trim()
+		}
 		if d.reach = r.GetOffset(); d.reach < d.baseLength(r) { // growing takes nothing from other writers
 			d.cut = new(d.reach)
 		}
@@ -94,7 +97,10 @@ func (d *draft) write(ctx context.Context, r Request, data []byte) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, answerWithin)
 	defer cancel()
-	err := d.batch.Write(ctx, r.GetInode(), r.GetOffset(), data)
+	err := d.batch.Compact(ctx)
+	if err == nil {
+		err = d.batch.Write(ctx, r.GetInode(), r.GetOffset(), data)
+	}
 	if !errors.Is(err, errPending) {
 		d.waiting = time.Time{}
 	} else if d.waiting = cmp.Or(d.waiting, time.Now()); time.Since(d.waiting) > d.s.Node.Stall {

@@ -27,6 +27,13 @@ func (s *Service) Locate(ctx context.Context, volume uint64, obj ufs.Object, e b
 	return v, r.known.GetObject(), err
 }
 
+// Extents asks where the bytes e of a ticket's version are.
+func (s *Service) Extents(ctx context.Context, t *block.Ticket, e block.Extent) (*api.ExtentsReply, error) {
+	r := store{s: s, volume: t.MountID}.reader(ctx, ufs.Object{Path: t.Path, Tag: t.Tag, Length: t.Length, Signature: string(t.Signature)}, e)
+	err := r.locate()
+	return r.known, err
+}
+
 type store struct {
 	s      *Service
 	volume uint64

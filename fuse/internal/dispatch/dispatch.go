@@ -7,8 +7,7 @@ import (
 	"millrace/fuse/internal/shared"
 )
 
-// dispatcher leaves some requests to go-fuse's default, ENOSYS. For Writev, go-fuse then calls Write; for
-// CopyFileRange, the kernel reads and writes; for Tmpfile, programs make a name and remove it.
+// dispatcher leaves some requests to go-fuse's default, ENOSYS. For Writev, go-fuse then calls Write.
 type dispatcher struct {
 	gofuse.RawFileSystem
 	*shared.State
@@ -90,6 +89,10 @@ func (d *dispatcher) Create(cancel <-chan struct{}, in *gofuse.CreateIn, name st
 	return d.changerOf(in.NodeId).Create(cancel, in, name, out)
 }
 
+func (d *dispatcher) Tmpfile(cancel <-chan struct{}, in *gofuse.CreateIn, out *gofuse.CreateOut) gofuse.Status {
+	return d.changerOf(in.NodeId).Tmpfile(cancel, in, out)
+}
+
 func (d *dispatcher) Mknod(cancel <-chan struct{}, in *gofuse.MknodIn, name string, out *gofuse.EntryOut) gofuse.Status {
 	return d.changerOf(in.NodeId).Mknod(cancel, in, name, out)
 }
@@ -103,7 +106,11 @@ func (d *dispatcher) Symlink(cancel <-chan struct{}, in *gofuse.InHeader, target
 }
 
 func (d *dispatcher) Link(cancel <-chan struct{}, in *gofuse.LinkIn, name string, out *gofuse.EntryOut) gofuse.Status {
-	return d.changerOf(in.NodeId).Link(cancel, in, name, out)
+	link := func() gofuse.Status { return d.changerOf(in.NodeId).Link(cancel, in, name, out) }
+	if d.inTree(in.Oldnodeid) {
+		return d.Trees.Linking(in.Oldnodeid, link)
+	}
+	return link()
 }
 
 func (d *dispatcher) Unlink(cancel <-chan struct{}, in *gofuse.InHeader, name string) gofuse.Status {

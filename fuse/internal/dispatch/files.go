@@ -1,7 +1,10 @@
 package dispatch
 
 import (
+	"cmp"
+
 	gofuse "github.com/hanwen/go-fuse/v2/fuse"
+	"golang.org/x/sys/unix"
 
 	"millrace/fuse/internal/openfile"
 )
@@ -51,6 +54,44 @@ func (d *dispatcher) Fallocate(_ <-chan struct{}, in *gofuse.FallocateIn) gofuse
 	default:
 		return h.Ops.Fallocate(in)
 	}
+}
+
+// CopyFileRange and Lseek are ENOSYS only without trees, since the kernel then never asks again.
+func (d *dispatcher) CopyFileRange(_ <-chan struct{}, in *gofuse.CopyFileRangeIn) (uint32, gofuse.Status) {
+	if d.Trees == nil {
+		return 0, gofuse.ENOSYS
+	}
+	from, fromStatus := d.usable(in.FhIn)
+	to, status := d.usable(in.FhOut)
+	if status = cmp.Or(fromStatus, status); status != gofuse.OK {
+		return 0, status
+	}
+	if file, ok := to.Ops.(openfile.Extents); ok && to.Writes {
+		return file.CopyFrom(from.Ops, in)
+	}
+	return 0, gofuse.ENOTSUP
+}
+
+func (d *dispatcher) Lseek(cancel <-chan struct{}, in *gofuse.LseekIn, out *gofuse.LseekOut) gofuse.Status {
+	if d.Trees == nil {
+		return gofuse.ENOSYS
+	}
+	h, status := d.usable(in.Fh)
+	if status != gofuse.OK {
+		return status
+	}
+	var next, size int64
+	if file, ok := h.Ops.(openfile.Extents); ok {
+		next, size = file.FindNext(cancel, in)
+	} else {
+		var attr gofuse.AttrOut
+		status = d.GetAttr(cancel, &gofuse.GetAttrIn{InHeader: in.InHeader, Flags_: gofuse.FUSE_GETATTR_FH, Fh_: in.Fh}, &attr)
+		next, size = openfile.NextWithoutHoles(in, int64(attr.Size)), int64(attr.Size)
+	}
+	if out.Offset = uint64(next); in.Offset >= uint64(size) || in.Whence == unix.SEEK_DATA && next >= size {
+		return cmp.Or(status, gofuse.Status(unix.ENXIO))
+	}
+	return status
 }
 
 func (d *dispatcher) Fsync(_ <-chan struct{}, in *gofuse.FsyncIn) gofuse.Status {

@@ -42,6 +42,7 @@ type attributes interface {
 // Changer answers the requests that change a node, or the names in it.
 type Changer interface {
 	nameChanger
+	Tmpfile(cancel <-chan struct{}, in *gofuse.CreateIn, out *gofuse.CreateOut) gofuse.Status
 	// OpenToWrite is Open with flags that write or truncate.
 	OpenToWrite(cancel <-chan struct{}, in *gofuse.OpenIn, out *gofuse.OpenOut) gofuse.Status
 	SetAttr(cancel <-chan struct{}, in *gofuse.SetAttrIn, out *gofuse.AttrOut) gofuse.Status
@@ -74,6 +75,8 @@ type Trees interface {
 	Nodes
 	Changer
 	Has(id uint64) bool
+	// Linking calls link, which gives one of them a name.
+	Linking(id uint64, link func() gofuse.Status) gofuse.Status
 	// ShowSpace corrects a statfs(2) by what is known of a node's under-store.
 	ShowSpace(id uint64, out *gofuse.StatfsOut)
 }

@@ -6,6 +6,7 @@ import (
 	gofuse "github.com/hanwen/go-fuse/v2/fuse"
 
 	"millrace/client"
+	"millrace/internal/attr"
 )
 
 // The type bits of a mode.
@@ -63,10 +64,10 @@ func ChangeOf(in *gofuse.SetAttrIn) (c client.AttrChange) {
 		c.GID = &gid
 	}
 	if atime, ok := in.GetATime(); ok {
-		c.ATime = &atime
+		c.ATime = new(attr.ClampTime(atime))
 	}
 	if mtime, ok := in.GetMTime(); ok {
-		c.MTime = &mtime
+		c.MTime = new(attr.ClampTime(mtime))
 	}
 	return c
 }

@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 
 	gofuse "github.com/hanwen/go-fuse/v2/fuse"
+	"golang.org/x/sys/unix"
 
 	"millrace/fuse/internal/locktable"
 	"millrace/internal/errs"
@@ -70,6 +71,22 @@ type WriteOps interface {
 	// process that has written, or that leaves the file empty. It reports a failure to every
 	// process: the writer may have been a child, whose exit drops the errors of its closes.
 	Flush(in *gofuse.FlushIn) gofuse.Status
+}
+
+// Extents is implemented by the Ops of files that know where their bytes lie.
+type Extents interface {
+	// FindNext returns where the data or the hole begins that is asked for, or the size if there is none.
+	FindNext(cancel <-chan struct{}, in *gofuse.LseekIn) (next, size int64)
+	// CopyFrom is ENOTSUP if the kernel is to read and write the bytes.
+	CopyFrom(source Ops, in *gofuse.CopyFileRangeIn) (uint32, gofuse.Status)
+}
+
+// NextWithoutHoles is Extents.FindNext for a file that has none.
+func NextWithoutHoles(in *gofuse.LseekIn, size int64) int64 {
+	if in.Whence == unix.SEEK_HOLE {
+		return size
+	}
+	return int64(in.Offset)
 }
 
 // LockOps say which file a descriptor locks, and let it see what the last holder wrote.

@@ -6,6 +6,7 @@ import (
 	gofuse "github.com/hanwen/go-fuse/v2/fuse"
 	"golang.org/x/sys/unix"
 
+	"millrace/block"
 	"millrace/fuse/internal/kernel"
 )
 
@@ -55,18 +56,12 @@ const (
 	AllocateModes = ZeroingModes | unix.FALLOC_FL_KEEP_SIZE
 )
 
-// Allocate changes size and bytes as fallocate(2) asks, but reserves no space. The kernel
-// lets no write run beside it.
-func (d *Draft) Allocate(in *gofuse.FallocateIn) (changed bool, err error) {
-	off, end, size := int64(in.Offset), int64(in.Offset+in.Length), d.Size()
-	if stop := min(end, size); in.Mode&ZeroingModes != 0 && off < stop {
-		zeros := make([]byte, min(stop-off, kernel.MaxWrite))
-		for changed = true; off < stop && err == nil; off += kernel.MaxWrite {
-			_, err = d.WriteAt(zeros[:min(stop-off, kernel.MaxWrite)], off)
-		}
+// Zero writes zeros over what the file has in a range.
+func (d *Draft) Zero(e block.Extent) (err error) {
+	e = e.Intersect(block.Extent{Length: d.Size()})
+	zeros := make([]byte, min(e.Length, kernel.MaxWrite))
+	for off := e.Offset; off < e.End() && err == nil; off += kernel.MaxWrite {
+		_, err = d.WriteAt(zeros[:min(e.End()-off, kernel.MaxWrite)], off)
 	}
-	if err == nil && in.Mode&unix.FALLOC_FL_KEEP_SIZE == 0 && end > size {
-		return true, d.Truncate(end)
-	}
-	return changed, err
+	return err
 }

@@ -98,6 +98,15 @@ func (b *Back) Symlink(_ <-chan struct{}, in *gofuse.InHeader, to, name string, 
 	return b.made(out, e, status)
 }
 
+// Tmpfile implements dispatch.Changer.
+func (b *Back) Tmpfile(_ <-chan struct{}, in *gofuse.CreateIn, out *gofuse.CreateOut) gofuse.Status {
+	dir, trees := b.w.table.get(in.NodeId), b.t.Changing(in.Pid)
+	return b.t.TmpfileWith(in, dir.path(), out, func(name string, n client.NewInode) (*client.Entry, gofuse.Status) {
+		defer b.w.lockPath(pathlock.Change, target{dir, name}).Unlock()
+		return b.change("create", target{dir, name}, func(at client.Name) (*client.Entry, error) { return trees.Make(b.w.Req.Life, at, n) })
+	})
+}
+
 // Link implements dispatch.Changer.
 func (b *Back) Link(_ <-chan struct{}, in *gofuse.LinkIn, name string, out *gofuse.EntryOut) gofuse.Status {
 	dir := b.w.table.get(in.NodeId)

@@ -5,7 +5,9 @@ import (
 	"sync/atomic"
 
 	gofuse "github.com/hanwen/go-fuse/v2/fuse"
+	"golang.org/x/sys/unix"
 
+	"millrace/block"
 	"millrace/fuse/internal/openfile"
 	"millrace/fuse/internal/pathlock"
 	"millrace/internal/errs"
@@ -92,9 +94,16 @@ func (o *openFile) Write(in *gofuse.WriteIn, data []byte) (int, gofuse.Status) {
 	return n, o.fs.Through.draftStatus("write", o.draft, err)
 }
 
+// Fallocate changes size and bytes, but reserves no space. The kernel lets no write run beside it.
 func (o *openFile) Fallocate(in *gofuse.FallocateIn) gofuse.Status {
-	changed, err := o.draft.writer.Allocate(in)
-	if changed {
+	w, e := o.draft.writer, block.Extent{Offset: int64(in.Offset), Length: int64(in.Length)}
+	var err error
+	if in.Mode&openfile.ZeroingModes != 0 && e.Offset < w.Size() {
+		err = w.Zero(e)
+		o.draft.wrote(openfile.Anybody)
+	}
+	if err == nil && in.Mode&unix.FALLOC_FL_KEEP_SIZE == 0 && e.End() > w.Size() {
+		err = w.Truncate(e.End())
 		o.draft.wrote(openfile.Anybody)
 	}
 	return o.fs.Through.draftStatus("fallocate", o.draft, err)

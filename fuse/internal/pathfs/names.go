@@ -115,6 +115,11 @@ func (w *Through) Symlink(_ <-chan struct{}, in *gofuse.InHeader, to, name strin
 	return gofuse.OK
 }
 
+// Tmpfile is refused, so programs make a name and remove it.
+func (*Through) Tmpfile(<-chan struct{}, *gofuse.CreateIn, *gofuse.CreateOut) gofuse.Status {
+	return gofuse.ENOTSUP
+}
+
 // Link answers as all file systems without hard links do. Programs then rename or copy.
 func (w *Through) Link(_ <-chan struct{}, in *gofuse.LinkIn, name string, _ *gofuse.EntryOut) gofuse.Status {
 	if w.trees != nil && w.trees.Has(in.Oldnodeid) {

@@ -77,10 +77,16 @@ func (t *FS) store(n *node, by cause) error {
 	if n.back && d.Entry() != old { // else there was nothing to commit
 		d.unfinished = by == byMount || d.Entry() == base // a writer that jumps a lot saves by itself
 	}
-	if err == nil {
-		err = t.advance(n, d.Entry())
-	}
 	if err != nil {
+		return err
+	}
+	return t.advanceToOwn(n, rewrites)
+}
+
+// advanceToOwn moves a node to the version that its writer has just made. io is held.
+func (t *FS) advanceToOwn(n *node, rewrites bool) error {
+	d, old := n.open.draft, n.version
+	if err := t.advance(n, d.Entry()); err != nil {
 		return err
 	}
 	d.lateCut = false

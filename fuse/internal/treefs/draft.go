@@ -24,6 +24,8 @@ type draft struct {
 	incomplete bool      // the last write has failed
 	refused    time.Time // when the last commit has found no space; zero if it has not
 	lateCut    bool      // such a commit was that of an ftruncate(2) which shortens the file
+	reserves   bool      // it has reserved space
+	shares     bool      // it has begun its file with the extents of another
 	pace       pace
 }
 
@@ -37,6 +39,12 @@ func (d *draft) rewrites() bool {
 func (d *draft) willReplace(e *client.Entry) bool {
 	emptied, pending := d.Rewriting()
 	return emptied && (!pending || e.Inode().Truncation != 0)
+}
+
+// mayCommitEarly reports whether a commit before the close neither uploads the file, nor loses its old version.
+func (d *draft) mayCommitEarly() bool {
+	emptied, pending := d.Rewriting()
+	return !d.Outgrown() && (!emptied || pending)
 }
 
 // wasJustRefused reports whether a commit for which no program asks is not worth another try yet.

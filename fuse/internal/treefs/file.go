@@ -66,22 +66,6 @@ func (o *openFile) Write(in *gofuse.WriteIn, data []byte) (int, gofuse.Status) {
 	return written, gofuse.OK
 }
 
-func (o *openFile) Fallocate(in *gofuse.FallocateIn) gofuse.Status {
-	t, n := o.fs, o.node
-	fence, err := t.fence(in.Pid)
-	if err != nil {
-		return t.failed("fallocate", n, err)
-	}
-	n.io.Lock()
-	defer n.io.Unlock()
-	n.open.draft.Fence(fence)
-	changed, err := n.open.draft.Allocate(in)
-	if changed {
-		n.edited(0, openfile.Anybody)
-	}
-	return t.failed("fallocate", n, err)
-}
-
 // Flush does not commit what is written to a removed file.
 func (o *openFile) Flush(in *gofuse.FlushIn) gofuse.Status {
 	t, n := o.fs, o.node

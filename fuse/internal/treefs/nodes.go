@@ -30,6 +30,7 @@ type node struct {
 	// open may overtake the one that was answered before it.
 	oldPages atomic.Bool
 	dropped  atomic.Pointer[chan struct{}] // closed when the invalidations of its pages so far are done
+	unnamed  atomic.Bool                   // O_TMPFILE has made it, and nobody has linked it
 
 	mu        sync.Mutex
 	name      string // the path at which the kernel has it
@@ -157,6 +158,9 @@ func (n *node) show(e *client.Entry) view {
 		if u.ctime.After(v.ctime) {
 			v.ctime = u.ctime
 		}
+	}
+	if reserved := e.Inode().Reserved; reserved > 0 {
+		v.bytes = max(v.bytes, e.Inode().Bytes+reserved)
 	}
 	n.size.tell(v.Size, content.Inode().Version)
 	return v

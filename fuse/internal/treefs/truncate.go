@@ -7,6 +7,7 @@ import (
 
 	gofuse "github.com/hanwen/go-fuse/v2/fuse"
 
+	"millrace/block"
 	"millrace/client"
 	"millrace/fuse/internal/openfile"
 	"millrace/internal/errs"
@@ -15,6 +16,9 @@ import (
 // empty is O_TRUNC of a node that has a draft, and is at the newest version. io is held.
 func (t *FS) empty(n *node) error {
 	d := n.open.draft
+	if err := t.release(n, block.Extent{Length: block.MaxWritten}); err != nil {
+		return err
+	}
 	if err := t.Leader.Empty(d.Writer, func() { t.saveNow(n) }); err != nil {
 		return err
 	}
@@ -60,10 +64,8 @@ func (t *FS) resize(n *node, in *gofuse.SetAttrIn) (status gofuse.Status) {
 	d := n.open.draft
 	d.Fence(fence)
 	rewrote, shortens := d.rewrites(), int64(in.Size) < d.Size()
-	if size := int64(in.Size); size != d.Size() { // else it would make the draft replace what others write
-		if err := d.Truncate(size); err != nil {
-			return t.failed("truncate", n, err)
-		}
+	if err := t.setSize(n, int64(in.Size)); err != nil {
+		return t.failed("truncate", n, err)
 	}
 	d.incomplete = false
 	if n.edited(0, in.LockOwner); byName { // no close follows
@@ -77,6 +79,18 @@ func (t *FS) resize(n *node, in *gofuse.SetAttrIn) (status gofuse.Status) {
 	}
 	d.lateCut = n.unsaved != nil && (d.lateCut || shortens)
 	return gofuse.OK // a lack of space is for the next write to tell
+}
+
+// setSize truncates the draft of a node. Unless that grows, what is reserved behind its end is released. io is held.
+func (t *FS) setSize(n *node, size int64) (err error) {
+	d := n.open.draft
+	if size <= d.Size() {
+		err = t.release(n, block.Extent{Offset: size, Length: block.MaxWritten})
+	}
+	if err != nil || size == d.Size() { // else it would make the draft replace what others write
+		return err
+	}
+	return d.Truncate(size)
 }
 
 // checkLateCut ends a draft whose truncation would erase what others have written since its call. io is held.

@@ -7,6 +7,7 @@ mappings stay open meanwhile. Between turns both mounts write different ranges a
 
 import argparse
 import collections
+import contextlib
 import ctypes
 import errno
 import fcntl
@@ -20,6 +21,7 @@ import zlib
 PAGE = mmap.PAGESIZE
 LARGE = 5 << 18  # enough for passthrough
 MAPPED = 8 << 20
+KEEP_SIZE, PUNCH_HOLE = 1, 3
 NAMES = ["a", "b", "c"]
 PROCESSES, SLOTS = 4, 3
 OPENS = (
@@ -76,6 +78,10 @@ class Descriptor:
     def truncate(self, size):
         os.ftruncate(self.fd, size)
 
+    def allocate(self, mode, at, length):
+        if libc.fallocate(self.fd, mode, ctypes.c_long(at), ctypes.c_long(length)):
+            raise OSError(ctypes.get_errno(), "fallocate")
+
     def sync(self):
         os.fsync(self.fd)
 
@@ -123,6 +129,20 @@ class Program:
     def cat(self, name):
         with open(f"{self.root}/{name}", "rb") as f:
             return digest(f.read())
+
+    def copy(self, name, to):
+        """Copies all but the holes, as cp does."""
+        with open(f"{self.root}/{name}", "rb") as source, open(f"{self.root}/next", "wb") as copy:
+            size, at = source.seek(0, os.SEEK_END), 0
+            with contextlib.suppress(OSError):  # until ENXIO; another error leaves other bytes
+                while True:
+                    at = os.lseek(source.fileno(), at, os.SEEK_DATA)
+                    length = os.lseek(source.fileno(), at, os.SEEK_HOLE) - at
+                    at += os.copy_file_range(source.fileno(), copy.fileno(), length, at, at)
+            copy.truncate(size)
+        with open(f"{self.root}/next", "ab") as f:
+            f.write(b"+")
+        self.rename("next", to)
 
     def truncate(self, name, size):
         os.truncate(f"{self.root}/{name}", size)
@@ -201,6 +221,8 @@ class Run:
             ("on", slot, "store", at, max(min(length, size - at), 0)): 10,
             ("on", slot, "stat"): 4,
             ("on", slot, "truncate", at): 3,
+            ("on", slot, "allocate", rng.choice([0, KEEP_SIZE, PUNCH_HOLE]), at, length): 5,
+            ("copy", name, rng.choice(NAMES)): 2,
             ("on", slot, "sync"): 2,
             ("close", slot): 3,
             ("cat", name): 3,
