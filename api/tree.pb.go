@@ -1625,9 +1625,9 @@ type ExtentsReply struct {
 	Headers map[string][]byte         `protobuf:"bytes,4,rep,name=headers,proto3" json:"headers,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	MtimeNs int64                     `protobuf:"varint,5,opt,name=mtime_ns,json=mtimeNs,proto3" json:"mtime_ns,omitempty"` // with headers
 	// By these a worker decides how to cache the version:
-	Holes    int64  `protobuf:"varint,8,opt,name=holes,proto3" json:"holes,omitempty"`                             // of the whole file, in bytes
-	EditedMs *int64 `protobuf:"varint,9,opt,name=edited_ms,json=editedMs,proto3,oneof" json:"edited_ms,omitempty"` // how long ago it was changed, if it is edited or unclosed
-	Since    uint64 `protobuf:"varint,10,opt,name=since,proto3" json:"since,omitempty"`                            // as in TreeContent
+	Holes    int64  `protobuf:"varint,8,opt,name=holes,proto3" json:"holes,omitempty"`       // of the whole file, in bytes
+	Changing bool   `protobuf:"varint,9,opt,name=changing,proto3" json:"changing,omitempty"` // the file is likely to get another version soon
+	Since    uint64 `protobuf:"varint,10,opt,name=since,proto3" json:"since,omitempty"`      // as in TreeContent
 	// Under write-back, and in snapshots of objects:
 	Object        *StoredObject `protobuf:"bytes,6,opt,name=object,proto3" json:"object,omitempty"`        // the version has no extents: its bytes are the first ones of this object
 	Rewriting     bool          `protobuf:"varint,7,opt,name=rewriting,proto3" json:"rewriting,omitempty"` // that is being stored anew with the same bytes, so its tag may be outdated
@@ -1707,11 +1707,11 @@ func (x *ExtentsReply) GetHoles() int64 {
 	return 0
 }
 
-func (x *ExtentsReply) GetEditedMs() int64 {
-	if x != nil && x.EditedMs != nil {
-		return *x.EditedMs
+func (x *ExtentsReply) GetChanging() bool {
+	if x != nil {
+		return x.Changing
 	}
-	return 0
+	return false
 }
 
 func (x *ExtentsReply) GetSince() uint64 {
@@ -1908,15 +1908,15 @@ const file_tree_proto_rawDesc = "" +
 	"\x06rights\x18\b \x01(\v2\x13.millrace.v1.RightsR\x06rights\x12!\n" +
 	"\fwith_headers\x18\t \x01(\bR\vwithHeaders\x12\x14\n" +
 	"\x05inode\x18\n" +
-	" \x01(\x04R\x05inode\"\xaf\x04\n" +
+	" \x01(\x04R\x05inode\"\x9b\x04\n" +
 	"\fExtentsReply\x121\n" +
 	"\aextents\x18\x01 \x03(\v2\x17.millrace.v1.TreeExtentR\aextents\x12\x10\n" +
 	"\x03end\x18\x02 \x01(\x03R\x03end\x12=\n" +
 	"\x06places\x18\x03 \x03(\v2%.millrace.v1.ExtentsReply.PlacesEntryR\x06places\x12@\n" +
 	"\aheaders\x18\x04 \x03(\v2&.millrace.v1.ExtentsReply.HeadersEntryR\aheaders\x12\x19\n" +
 	"\bmtime_ns\x18\x05 \x01(\x03R\amtimeNs\x12\x14\n" +
-	"\x05holes\x18\b \x01(\x03R\x05holes\x12 \n" +
-	"\tedited_ms\x18\t \x01(\x03H\x00R\beditedMs\x88\x01\x01\x12\x14\n" +
+	"\x05holes\x18\b \x01(\x03R\x05holes\x12\x1a\n" +
+	"\bchanging\x18\t \x01(\bR\bchanging\x12\x14\n" +
 	"\x05since\x18\n" +
 	" \x01(\x04R\x05since\x121\n" +
 	"\x06object\x18\x06 \x01(\v2\x19.millrace.v1.StoredObjectR\x06object\x12\x1c\n" +
@@ -1926,9 +1926,7 @@ const file_tree_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\v2\x1a.millrace.v1.SegmentPlacesR\x05value:\x028\x01\x1a:\n" +
 	"\fHeadersEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01B\f\n" +
-	"\n" +
-	"_edited_ms\"=\n" +
+	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01\"=\n" +
 	"\x0fStatFileRequest\x12\x16\n" +
 	"\x06volume\x18\x01 \x01(\x04R\x06volume\x12\x12\n" +
 	"\x04path\x18\x02 \x01(\fR\x04path2\xca\x04\n" +
@@ -2072,7 +2070,6 @@ func file_tree_proto_init() {
 	file_common_proto_init()
 	file_replica_proto_init()
 	file_treestate_proto_init()
-	file_tree_proto_msgTypes[27].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

@@ -3323,7 +3323,8 @@ type TreeContent struct {
 	Version uint64                 `protobuf:"varint,3,opt,name=version,proto3" json:"version,omitempty"`
 	Since   uint64                 `protobuf:"varint,4,opt,name=since,proto3" json:"since,omitempty"`
 	Headers map[string][]byte      `protobuf:"bytes,5,rep,name=headers,proto3" json:"headers,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	Parts   *ClientParts           `protobuf:"bytes,11,opt,name=parts,proto3" json:"parts,omitempty"` // from the ClientUpload of its last commit
+	Parts   *ClientParts           `protobuf:"bytes,11,opt,name=parts,proto3" json:"parts,omitempty"`    // from the ClientUpload of its last commit
+	Copied  bool                   `protobuf:"varint,12,opt,name=copied,proto3" json:"copied,omitempty"` // a TreeRange has shared its extents; it leaves its family when it is the last member
 	// Under write-back:
 	Object   []byte `protobuf:"bytes,6,opt,name=object,proto3" json:"object,omitempty"`      // a key whose object has these bytes, if the key's record says so too
 	Released bool   `protobuf:"varint,7,opt,name=released,proto3" json:"released,omitempty"` // it has no extents, and is read from that object, or from origin
@@ -3405,6 +3406,13 @@ func (x *TreeContent) GetParts() *ClientParts {
 		return x.Parts
 	}
 	return nil
+}
+
+func (x *TreeContent) GetCopied() bool {
+	if x != nil {
+		return x.Copied
+	}
+	return false
 }
 
 func (x *TreeContent) GetObject() []byte {
@@ -5947,7 +5955,7 @@ const file_treestate_proto_rawDesc = "" +
 	"\auntimed\x18  \x01(\bR\auntimed\x12\x1a\n" +
 	"\bsnapshot\x18\x1d \x01(\x04R\bsnapshot\x12#\n" +
 	"\rfirst_content\x18\x1e \x01(\x04R\ffirstContent\x12\x1b\n" +
-	"\tread_only\x18\x1f \x01(\bR\breadOnly\"\xaf\x03\n" +
+	"\tread_only\x18\x1f \x01(\bR\breadOnly\"\xc7\x03\n" +
 	"\vTreeContent\x12\x16\n" +
 	"\x06volume\x18\x01 \x01(\x04R\x06volume\x12\x14\n" +
 	"\x05inode\x18\x02 \x01(\x04R\x05inode\x12\x18\n" +
@@ -5955,6 +5963,7 @@ const file_treestate_proto_rawDesc = "" +
 	"\x05since\x18\x04 \x01(\x04R\x05since\x12?\n" +
 	"\aheaders\x18\x05 \x03(\v2%.millrace.v1.TreeContent.HeadersEntryR\aheaders\x12.\n" +
 	"\x05parts\x18\v \x01(\v2\x18.millrace.v1.ClientPartsR\x05parts\x12\x16\n" +
+	"\x06copied\x18\f \x01(\bR\x06copied\x12\x16\n" +
 	"\x06object\x18\x06 \x01(\fR\x06object\x12\x1a\n" +
 	"\breleased\x18\a \x01(\bR\breleased\x12\x14\n" +
 	"\x05users\x18\b \x01(\rR\x05users\x12\x18\n" +

@@ -19,7 +19,7 @@ import (
 
 // needsLayout reports whether e misses the cache, and may be such.
 func (w *Worker) needsLayout(ctx context.Context, t *block.Ticket, e block.Extent) bool {
-	return !w.tier.Has(t.FileID, e) && w.layouts.At(ctx, t, e) != nil
+	return !w.tier.Has(t.FileID, e) && w.layouts.First(ctx, t, e).Layout != nil
 }
 
 // byLayout serves the bytes e. It takes a copy of r, so that other readers stay off the heap.
@@ -28,7 +28,7 @@ func byLayout(ctx context.Context, r reader, e block.Extent) (err error) {
 		switch l := part.Layout; {
 		case part.Hole:
 			err = r.fromSegments(ctx, l, part.Extent)
-		case l == nil || !l.IsEdited() || r.w.tier.Pins(tier.FileOf(r.t)) || r.w.tier.Has(r.t.FileID, part.Extent):
+		case !part.Changing || r.w.tier.Pins(tier.FileOf(r.t)) || r.w.tier.Has(r.t.FileID, part.Extent):
 			err = r.piece(ctx, part.Extent)
 		case l.IsEmpty():
 			err = r.bypass(ctx, part.Extent)
@@ -71,13 +71,18 @@ func (r *reader) fromSegments(ctx context.Context, l *layout.Layout, e block.Ext
 	buf := bufpool.Chunks.Get()
 	defer bufpool.Chunks.Put(buf)
 	for !e.IsEmpty() {
-		chunk := block.Extent{Offset: e.Offset, Length: min(e.Length, bufpool.ChunkSize)}
+		chunk := block.Extent{Offset: e.Offset, Length: min(e.Length, bufpool.ChunkSize-e.Offset%bufpool.ChunkSize)}
 		if err := r.readChunk(ctx, l, buf[:chunk.Length], chunk); err != nil {
 			r.w.layouts.Forget(r.t, e)
 			return r.bypass(ctx, e) // which follows bytes that have moved
 		}
 		if err := r.to.Write(buf[:chunk.Length]); err != nil {
 			return err
+		}
+		for page, end := r.geo.PageRange(chunk); page < end; page++ {
+			if p := r.geo.Page(page); p.Intersect(chunk) == p {
+				r.to.PageCRC(page, block.Checksum(buf[p.Offset-chunk.Offset:][:p.Length]))
+			}
 		}
 		e = block.Extent{Offset: chunk.End(), Length: e.Length - chunk.Length}
 	}
@@ -92,6 +97,7 @@ func (r *reader) readChunk(ctx context.Context, l *layout.Layout, p []byte, e bl
 		part := r.geo.Page(page).Intersect(e)
 		if spans := l.Spans(part); len(spans) > 0 {
 			tracing.From(ctx).Note(tracing.UnderStore)
+			r.w.layouts.CountPage(r.t)
 			r.w.counters.pageMisses.Add(1)
 			r.w.counters.bypassedBytes.Add(part.Length)
 			pages.Go(func() error {

@@ -19,7 +19,7 @@ func (w *Worker) Refer(ctx context.Context, t *block.Ticket, asker block.WorkerI
 	}
 	referrals := w.referrals.Refer(t, asker, req)
 	for _, to := range referrals {
-		if req.ReadThrough && to.Depth == 0 { // the asker follows its referrals in turn, and others may wait for it
+		if req.ReadThrough && to.Depth == 0 && !w.needsLayout(ctx, t, to.Extent) { // the asker follows its referrals in turn, and others may wait for it
 			w.prefetch(ctx, fetch.Pages{Ticket: t, Priority: priorityOf(req.Priority)}, to.Extent)
 		}
 	}

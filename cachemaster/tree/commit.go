@@ -31,6 +31,8 @@ func (c *change) commit(op *api.TreeCommit) (Inode, error) {
 		return n, errs.Errorf(errs.Stale, "somebody else has changed the file: its version is %q, not %q", found, op.GetBaseTag())
 	case n.GetProvisional() && !replacesAll(op):
 		return n, errProvisional
+	case n.GetUnnamed() != 0 && op.GetStaged() != nil: // only a name keeps that object
+		return n, errs.Errorf(errs.NoSpace, "a file without a name must fit on the workers' disks").WithHint("write it under a name")
 	case op.GetAside():
 		return n, c.putAside(n, op)
 	}

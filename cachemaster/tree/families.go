@@ -48,6 +48,18 @@ func (t *Tx) joinFamily(content, family uint64) {
 
 // leaveFamily is for a content that has no extents any more.
 func (t *Tx) leaveFamily(content uint64) {
+	others := t.relatives(content)
+	if t.dropMember(content); len(others) != 1 {
+		return
+	}
+	last := load[api.TreeContent](t, key(contents, others[0]))
+	if n, _ := t.Inode(last.GetInode()); last.GetCopied() && last.GetUsers() == 0 && n.GetLinks() > 0 && n.GetContent() == others[0] {
+		t.dropMember(others[0]) // its bytes count for its file again, so that a rewrite needs no further quota
+		t.nextNumber()          // for Verify
+	}
+}
+
+func (t *Tx) dropMember(content uint64) {
 	if family := t.familyOf(content); family != 0 {
 		t.delete(key(families, content))
 		t.delete(key(members, family, content))

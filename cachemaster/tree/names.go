@@ -146,6 +146,7 @@ func (c *change) make(op *api.TreeMake) (Inode, error) {
 	}
 	if op.GetUnnamed() {
 		op.Type = syscall.S_IFREG
+		defer c.saveInode(c.needInode(at.dir.ID)) // with the times that it has now
 	}
 	types := []uint32{syscall.S_IFREG, syscall.S_IFDIR, syscall.S_IFLNK, syscall.S_IFIFO, syscall.S_IFSOCK, syscall.S_IFCHR, syscall.S_IFBLK}
 	switch target := op.GetTarget(); {

@@ -84,6 +84,11 @@ func (c *change) shareRange(n Inode, op *api.TreeRange, commit *api.TreeCommit) 
 		return err
 	}
 	c.relate(source.GetContent(), n.GetContent())
+	for _, file := range []Inode{source, n} {
+		content := c.contentOf(file)
+		content.Copied = true
+		c.save(key(contents, file.GetContent()), content)
+	}
 	for _, span := range spans {
 		c.putSpan(n.GetContent(), span)
 	}

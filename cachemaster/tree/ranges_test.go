@@ -80,7 +80,7 @@ func (m *sparseFile) check(f *fixture, n Inode) {
 
 func TestRangesAgainstModel(t *testing.T) {
 	t.Parallel()
-	f, rng := newFixture(t), rand.New(rand.NewPCG(uint64(testmode.Seed(t)), 0))
+	f, rng := newFixture(t), rand.New(rand.NewPCG(testmode.Seed(t), 0))
 	var files [3]sparseFile
 	for i := range files {
 		f.ok(opOf(&api.TreeMake{At: at(f.root, strconv.Itoa(i)), Type: syscall.S_IFREG}))
@@ -135,6 +135,19 @@ func TestOverwrittenVersionIsNotShared(t *testing.T) {
 	f.refused(errs.Invalid, f.rangeOp(api.TreeRange_KIND_PUNCH, "a", 1, block.MaxWritten))
 }
 
+func TestSourceOwnsItsBytesWhenTheCopyIsFreed(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t)
+	source := inodeOf(f.ok(f.write("a", 0, "data")))
+	f.ok(opOf(&api.TreeMake{At: at(f.root, "b"), Type: syscall.S_IFREG}))
+	f.ok(withQuota(4, f.shareOp(source, "b", 0, 4)))
+	f.refused(errs.NoSpace, withQuota(4, f.write("a", 0, "next", replacing)))
+	f.ok(opOf(&api.TreeUnlink{At: at(f.root, "b")}))
+	f.purge(nil)
+	f.ok(withQuota(4, f.write("a", 0, "next", replacing)))
+	f.checkInvariants()
+}
+
 func TestManyExtentsGoInSteps(t *testing.T) {
 	t.Parallel()
 	f, c := newFixture(t), &api.TreeCommit{Size: 2 * (maxRangeExtents + 1)}
@@ -155,6 +168,8 @@ func TestUnnamedFileIsLinkedOnce(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t)
 	id := f.ok(opOf(&api.TreeMake{At: at(f.root, "#"), Unnamed: true})).GetId()
+	f.require(f.needInode(f.root).GetMtimeNs() < f.now, "its directory has got a new time")
+	f.refused(errs.NoSpace, f.stamped(opOf(&api.TreeCommit{Inode: id, Staged: &api.StoredObject{}})))
 	f.ok(f.write("", 0, "data", func(c *api.TreeCommit) { c.Inode = id }))
 	f.checkInvariants()
 	link := &api.TreeLink{Inode: id, At: at(f.root, "a")}

@@ -142,17 +142,17 @@ func TestOnlyLargeFilesGetSegmentsWhileManyAreOpen(t *testing.T) {
 func TestOverwrittenBytesHoldNoSegments(t *testing.T) {
 	testmode.Long(t)
 	t.Parallel()
-	rng := rand.New(rand.NewPCG(uint64(testmode.Seed(t)), 0))
+	rng := rand.New(rand.NewPCG(testmode.Seed(t), 0))
 	synctest.Test(t, func(t *testing.T) {
 		n := newPairedNode(t, &pair{})
 		defer n.tasks.Close()
 		b, want, got := n.NewBatch(1), make([]byte, 8<<20), make([]byte, 8<<20)
 		defer b.Release()
 		for i := range 5 * block.MaxSegment / block.MaxRecord {
-			off := i*4096 + rng.IntN(1<<20) // some bytes of each segment stay
-			data := bytes.Repeat([]byte{byte(i)}, block.MaxRecord)
+			off := i*4096 + rng.Int64N(1<<20) // some bytes of each segment stay
+			data := bytes.Repeat([]byte{byte(i)}, int(block.MaxRecord))
 			copy(want[off:], data)
-			must.OK(t, errors.Join(b.Compact(t.Context()), b.Write(t.Context(), 1, int64(off), data)))
+			must.OK(t, errors.Join(b.Compact(t.Context()), b.Write(t.Context(), 1, off, data)))
 			if len(b.segments) > 2 {
 				t.Fatalf("%d bytes hold %d segments", b.Bytes(), len(b.segments))
 			}

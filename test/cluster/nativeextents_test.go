@@ -20,7 +20,7 @@ func (h twoHosts) growth(t *testing.T, metric string, call func()) int {
 	return int(h.sum(t, metric)-before) >> 20
 }
 
-const cacheUsed, bypassed = "millrace_tier_used_bytes", "millrace_worker_bypassed_bytes_total"
+const cacheUsed, bypassed = "millrace_tier_used_bytes", "millrace_worker_unkept_bytes_total"
 
 // editsAreNotCached reads on the host that has no replica.
 func editsAreNotCached(t *testing.T, h twoHosts) {

@@ -151,6 +151,7 @@ func largeLogIsFollowed(s *site) {
 	s.ok(errors.Join(tail.Close(), log.Close()))
 	before := mount.opens("passthrough", "complete")
 	must.Eventually(s.t, "the closed file is opened by passthrough", func() bool {
+		s.sh(`dd if=log of=/dev/null bs=1M iflag=direct`) // so far only the kernel has cached it
 		s.ok(s.shows("log", longText()+"more"))
 		return mount.opens("passthrough", "complete") > before
 	})

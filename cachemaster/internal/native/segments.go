@@ -19,8 +19,12 @@ import (
 	"millrace/ufs"
 )
 
-// maxExtents bounds those of one answer.
-const maxExtents = 4096
+const (
+	// maxExtents bounds those of one answer.
+	maxExtents = 4096
+	// quietTime is for how long after its last change an edited file counts as changing.
+	quietTime = 10 * time.Minute
+)
 
 // ChangeSegments implements api.SegmentServiceServer.
 func (s *Server) ChangeSegments(ctx context.Context, r *api.ChangeSegmentsRequest) (_ *api.ChangeSegmentsReply, err error) {
@@ -193,7 +197,7 @@ func (s *Server) Extents(ctx context.Context, r *api.ExtentsRequest) (*api.Exten
 			return nil
 		}
 		if n.GetContent() == id {
-			s.addUse(n, reply)
+			reply.Holes, reply.Since, reply.Changing = n.GetSize()-n.GetBytes(), n.GetSince(), s.isChanging(n)
 		}
 		return s.addPlaces(t, id, wanted, reply)
 	})
@@ -203,12 +207,9 @@ func (s *Server) Extents(ctx context.Context, r *api.ExtentsRequest) (*api.Exten
 	return reply, err
 }
 
-// addUse says what a worker decides by whether to cache a version of n.
-func (s *Service) addUse(n tree.Inode, reply *api.ExtentsReply) {
-	reply.Holes, reply.Since = n.GetSize()-n.GetBytes(), n.GetSince()
-	if n.GetEdited() || n.GetUnclosed() {
-		reply.EditedMs = new(s.Clock.Now().Sub(time.Unix(0, n.GetCtimeNs())).Abs().Milliseconds())
-	}
+// isChanging is ExtentsReply.changing.
+func (s *Service) isChanging(n tree.Inode) bool {
+	return (n.GetEdited() || n.GetUnclosed()) && s.Clock.Now().Sub(time.Unix(0, n.GetCtimeNs())).Abs() < quietTime
 }
 
 // readInode returns the file through which a content is read. That may be none: a content outlives

@@ -17,11 +17,11 @@ const page = block.PageSize
 
 // leader has single bytes at some offsets, and names three in one answer.
 type leader struct {
-	bytes  []int64
-	holes  int64
-	edited *int64
-	err    error
-	calls  int
+	bytes    []int64
+	holes    int64
+	changing bool
+	err      error
+	calls    int
 }
 
 func (l *leader) table() *Table {
@@ -30,7 +30,7 @@ func (l *leader) table() *Table {
 
 func (l *leader) extents(_ context.Context, _ *block.Ticket, e block.Extent) (*api.ExtentsReply, error) {
 	l.calls++
-	reply := &api.ExtentsReply{End: e.End(), Holes: l.holes, EditedMs: l.edited}
+	reply := &api.ExtentsReply{End: e.End(), Holes: l.holes, Changing: l.changing}
 	for _, off := range l.bytes {
 		switch {
 		case off < e.Offset || off >= reply.GetEnd():
@@ -58,12 +58,12 @@ func TestPartsAreWholePages(t *testing.T) {
 func TestEditedVersionBecomesOrdinary(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		l := &leader{edited: new(quietTime.Milliseconds() / 2), err: errs.Unavailable}
+		l := &leader{changing: true, err: errs.Unavailable}
 		table, file := l.table(), &block.Ticket{Length: minSize}
 		want := func(ordinary bool, calls int) {
 			t.Helper()
 			for range 2 {
-				if got := table.At(t.Context(), file, block.Extent{Length: 1}) == nil; got != ordinary || l.calls != calls {
+				if got := table.First(t.Context(), file, block.Extent{Length: 1}).Layout == nil; got != ordinary || l.calls != calls {
 					t.Fatalf("ordinary is %v after %d calls", got, l.calls)
 				}
 			}
@@ -72,7 +72,18 @@ func TestEditedVersionBecomesOrdinary(t *testing.T) {
 		l.err = nil
 		must.OK(t, wait.For(t.Context(), askPause))
 		want(false, 2)
-		must.OK(t, wait.For(t.Context(), quietTime/2))
-		want(true, 2)
+		l.err = errs.Stale
+		must.OK(t, wait.For(t.Context(), changingFor))
+		want(false, 3)
+		l.err, l.changing = nil, false
+		must.OK(t, wait.For(t.Context(), askPause))
+		want(true, 4)
+
+		l.changing, file.FileID = true, block.FileID{1}
+		for range maxPasses*minSize/page + 1 {
+			want(false, 5)
+			table.CountPage(file)
+		}
+		want(true, 5)
 	})
 }

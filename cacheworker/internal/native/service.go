@@ -51,6 +51,7 @@ type Service struct {
 	space      space
 	sender     *sender.Sender
 	commits    *gopool.Owner
+	located    *lru.Cache[versionKey, located]
 
 	mu       sync.Mutex
 	drafts   map[string]*draft
@@ -63,7 +64,8 @@ func New(cfg Config) *Service {
 	s := &Service{callLeader: cfg.CallLeader, readCached: cfg.ReadCached, commits: gopool.NewOwner(idleGoroutines), drafts: make(map[string]*draft), slots: fairshare.New(writes.MaxDrafts)}
 	s.peers.through, s.underStore, s.copying = cfg.Peers, cfg.UnderStore, semaphore.NewWeighted(maxCopyChunks)
 	s.sender = cfg.Sender
-	s.outcomes, _ = lru.New[string, outcome](maxOutcomes) // fails for a size below one only
+	s.outcomes, _ = lru.New[string, outcome](maxOutcomes)   // fails for a size below one only
+	s.located, _ = lru.New[versionKey, located](maxLocated) // likewise
 	s.session = session.NewKeeper(cfg.CallLeader, func(ctx context.Context, cc *grpc.ClientConn) (uint64, error) {
 		reply, err := api.NewSessionServiceClient(cc).Acquire(ctx, &api.AcquireRequest{Worker: cfg.Replicas.Worker})
 		return reply.GetSession(), err

@@ -19,19 +19,45 @@ func (s *Service) Store(volume uint64) ufs.Store { return store{s: s, volume: vo
 // store is for reading these, and does not ask again unless they have moved. The object is nil if
 // they are in segments.
 func (s *Service) Locate(ctx context.Context, volume uint64, obj ufs.Object, e block.Extent) (ufs.Store, *api.StoredObject, error) {
-	v := store{s: s, volume: volume}
-	obj.Metadata = new(objmeta.Metadata)
-	r := v.reader(ctx, obj, e)
-	err := r.locate()
-	v.known = r.known
-	return v, r.known.GetObject(), err
+	last, ok := s.located.Get(versionKey{volume, obj.Path, obj.Tag, obj.Signature, obj.Length})
+	reply, err := last.reply, error(nil)
+	if !ok || e.IsEmpty() || last.Intersect(e) != e || time.Since(last.at) > locatedFor {
+		reply, err = s.locate(ctx, volume, obj, e)
+	}
+	return store{s, volume, reply}, reply.GetObject(), err
 }
 
-// Extents asks where the bytes e of a ticket's version are.
+// Extents asks where the bytes e of a ticket's version are. The answer also serves the Locate that follows.
 func (s *Service) Extents(ctx context.Context, t *block.Ticket, e block.Extent) (*api.ExtentsReply, error) {
-	r := store{s: s, volume: t.MountID}.reader(ctx, ufs.Object{Path: t.Path, Tag: t.Tag, Length: t.Length, Signature: string(t.Signature)}, e)
+	reply, err := s.locate(ctx, t.MountID, ufs.Object{Path: t.Path, Tag: t.Tag, Length: t.Length, Signature: string(t.Signature)}, e)
+	if err == nil {
+		s.located.Add(versionKey{t.MountID, t.Path, t.Tag, string(t.Signature), t.Length}, located{e, reply, time.Now()})
+	}
+	return reply, err
+}
+
+func (s *Service) locate(ctx context.Context, volume uint64, obj ufs.Object, e block.Extent) (*api.ExtentsReply, error) {
+	obj.Metadata = new(objmeta.Metadata)
+	r := store{s: s, volume: volume}.reader(ctx, obj, e)
 	err := r.locate()
 	return r.known, err
+}
+
+// The last maxLocated answers to Extents are reused for locatedFor.
+const maxLocated, locatedFor = 64, 100 * time.Millisecond
+
+// versionKey is all that the leader checks a reader by.
+type versionKey struct {
+	volume               uint64
+	path, tag, signature string
+	length               int64
+}
+
+type located struct {
+	block.Extent
+
+	reply *api.ExtentsReply
+	at    time.Time
 }
 
 type store struct {

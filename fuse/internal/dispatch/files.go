@@ -56,6 +56,14 @@ func (d *dispatcher) Fallocate(_ <-chan struct{}, in *gofuse.FallocateIn) gofuse
 	}
 }
 
+// extents is implemented by the Ops of files that know where their bytes lie.
+type extents interface {
+	// FindNext returns where the data or the hole begins that is asked for, or the size if there is none.
+	FindNext(cancel <-chan struct{}, in *gofuse.LseekIn) (next, size int64)
+	// CopyFrom is ENOTSUP if the kernel is to read and write the bytes.
+	CopyFrom(source openfile.Ops, in *gofuse.CopyFileRangeIn) (uint32, gofuse.Status)
+}
+
 // CopyFileRange and Lseek are ENOSYS only without trees, since the kernel then never asks again.
 func (d *dispatcher) CopyFileRange(_ <-chan struct{}, in *gofuse.CopyFileRangeIn) (uint32, gofuse.Status) {
 	if d.Trees == nil {
@@ -66,7 +74,7 @@ func (d *dispatcher) CopyFileRange(_ <-chan struct{}, in *gofuse.CopyFileRangeIn
 	if status = cmp.Or(fromStatus, status); status != gofuse.OK {
 		return 0, status
 	}
-	if file, ok := to.Ops.(openfile.Extents); ok && to.Writes {
+	if file, ok := to.Ops.(extents); ok && to.Writes {
 		return file.CopyFrom(from.Ops, in)
 	}
 	return 0, gofuse.ENOTSUP
@@ -81,7 +89,7 @@ func (d *dispatcher) Lseek(cancel <-chan struct{}, in *gofuse.LseekIn, out *gofu
 		return status
 	}
 	var next, size int64
-	if file, ok := h.Ops.(openfile.Extents); ok {
+	if file, ok := h.Ops.(extents); ok {
 		next, size = file.FindNext(cancel, in)
 	} else {
 		var attr gofuse.AttrOut

@@ -73,15 +73,7 @@ type WriteOps interface {
 	Flush(in *gofuse.FlushIn) gofuse.Status
 }
 
-// Extents is implemented by the Ops of files that know where their bytes lie.
-type Extents interface {
-	// FindNext returns where the data or the hole begins that is asked for, or the size if there is none.
-	FindNext(cancel <-chan struct{}, in *gofuse.LseekIn) (next, size int64)
-	// CopyFrom is ENOTSUP if the kernel is to read and write the bytes.
-	CopyFrom(source Ops, in *gofuse.CopyFileRangeIn) (uint32, gofuse.Status)
-}
-
-// NextWithoutHoles is Extents.FindNext for a file that has none.
+// NextWithoutHoles returns where the data or the hole of an lseek(2) begins in a file that has no holes.
 func NextWithoutHoles(in *gofuse.LseekIn, size int64) int64 {
 	if in.Whence == unix.SEEK_HOLE {
 		return size

@@ -130,7 +130,7 @@ func (c rangeChange) punch(e block.Extent) gofuse.Status {
 	return gofuse.OK
 }
 
-// CopyFrom implements openfile.Extents. A rewrite shares nothing, since its file is to keep the old bytes until the close.
+// CopyFrom answers a COPY_FILE_RANGE. A rewrite shares nothing, since its file is to keep the old bytes until the close.
 func (o *openFile) CopyFrom(from openfile.Ops, in *gofuse.CopyFileRangeIn) (copied uint32, status gofuse.Status) {
 	source, ok := from.(*openFile)
 	if !ok || o.node.back || source.node.mount != o.node.mount || in.OffIn != in.OffOut || in.Len < minShared {

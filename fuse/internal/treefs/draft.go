@@ -89,6 +89,7 @@ func (t *FS) leaveDraft(n *node) {
 		return
 	}
 	if n.open.count == 0 && n.isRemoved() {
+		n.discarded.Store(true)
 		t.Leader.Finish(d.Writer)
 	} else if !d.wasJustRefused() && t.commit(n, byLastClose) == gofuse.OK { // no program waits for the answer: a failure is logged
 		t.markClosed(n)

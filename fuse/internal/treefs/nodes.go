@@ -28,9 +28,10 @@ type node struct {
 	open *openInode // nil while nobody has it open
 	// oldPages has every open drop the kernel's pages, until a read shows that one of them has. An
 	// open may overtake the one that was answered before it.
-	oldPages atomic.Bool
-	dropped  atomic.Pointer[chan struct{}] // closed when the invalidations of its pages so far are done
-	unnamed  atomic.Bool                   // O_TMPFILE has made it, and nobody has linked it
+	oldPages  atomic.Bool
+	dropped   atomic.Pointer[chan struct{}] // closed when the invalidations of its pages so far are done
+	unnamed   atomic.Bool                   // O_TMPFILE has made it, and nobody has linked it
+	discarded atomic.Bool                   // it had no name at its last close, which so has committed nothing
 
 	mu        sync.Mutex
 	name      string // the path at which the kernel has it

@@ -29,7 +29,7 @@ func (o *openFile) newest() (*client.Entry, *unsaved) {
 	return n.version, new(*n.unsaved)
 }
 
-// FindNext implements openfile.Extents. In doubt it takes a hole for data, which is always right.
+// FindNext answers an LSEEK. In doubt it takes a hole for data, which is always right.
 func (o *openFile) FindNext(cancel <-chan struct{}, in *gofuse.LseekIn) (next, size int64) {
 	e, u := o.newest()
 	size, bytes := e.Size, e.Inode().Bytes
@@ -50,7 +50,7 @@ func (o *openFile) FindNext(cancel <-chan struct{}, in *gofuse.LseekIn) (next, s
 	return openfile.NextWithoutHoles(in, size), size
 }
 
-// commitToSeek returns a version with all that was written; nil if there is none. A reader ends nobody's rewrite.
+// commitToSeek returns a version with all that was written; nil if there is none. It ends no rewrite.
 func (o *openFile) commitToSeek() *client.Entry {
 	t, n := o.fs, o.node
 	n.io.RLock()
@@ -61,7 +61,7 @@ func (o *openFile) commitToSeek() *client.Entry {
 	}
 	n.io.Lock()
 	defer n.io.Unlock()
-	if d := n.open.draft; n.unsaved != nil && d.mayCommitEarly() && !d.wasJustRefused() && (o.Writes || !d.rewrites()) {
+	if d := n.open.draft; n.unsaved != nil && !d.rewrites() && !d.Outgrown() && !d.wasJustRefused() {
 		t.commit(n, byMount)
 	}
 	if n.unsaved != nil {

@@ -14,7 +14,7 @@ func (t *FS) Tmpfile(_ <-chan struct{}, in *gofuse.CreateIn, out *gofuse.CreateO
 	dir := t.nodes.get(in.NodeId)
 	return t.TmpfileWith(in, dir.path(), out, func(name string, n client.NewInode) (*client.Entry, gofuse.Status) {
 		e, err := t.Changing(in.Pid).Make(t.Req.Life, dir.child(name), n)
-		t.did(e, dir)
+		t.did(e)
 		return e, t.status("create", dir, err)
 	})
 }
@@ -36,7 +36,7 @@ func (t *FS) Linking(id uint64, link func() gofuse.Status) (status gofuse.Status
 	if !n.unnamed.Load() {
 		return link()
 	}
-	if version, _ := n.state(); version == nil { // its last close has discarded its bytes
+	if n.discarded.Load() {
 		return gofuse.ENOENT
 	}
 	if n.whileUnsaved(func(n *node) { status = t.commit(n, bySync) }); status == gofuse.OK {
