@@ -76,7 +76,7 @@ func TestMountsWriteBack(t *testing.T) {
 		"cp": long(copiesTree("cp", `cp -a "$T/tree" .`)), "replaced-dir": long(nativeDirectoryIsReplaced), "replace": long(replacedUnderReaders),
 		"checkpoint": long(nativeDistributedCheckpoint), "git": long(nativeGit),
 		"one-file": long(descriptorsShareOneFile), "libraries": long(librariesShareFiles), "replaced-open-dir": replacedDirectoryHasNoLinks,
-		"extents": filesHaveExtents, "grown": grownFileIsMapped, "rename-commits": renamesCommit, "rerun": long(truncationsAreOrdered), "hot": long(readersOutliveEdits),
+		"extents": long(filesHaveExtents), "grown": grownFileIsMapped, "rename-commits": renamesCommit, "rerun": long(truncationsAreOrdered), "hot": long(readersOutliveEdits),
 	} {
 		cases[name] = asNative(test)
 	}
