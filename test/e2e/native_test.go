@@ -50,7 +50,7 @@ func TestNative(t *testing.T) {
 		"passthrough": nativePassthrough, "ro": nativeReadOnlyMount, "checkpoint": long(nativeDistributedCheckpoint),
 		"one-file": descriptorsShareOneFile, "libraries": long(librariesShareFiles), "replaced-open-dir": replacedDirectoryHasNoLinks,
 		"rename-commits": renamesCommit, "rerun": truncationsAreOrdered, "hot": long(readersOutliveEdits), "unclosed": largeLogIsFollowed,
-		"extents": filesHaveExtents, "grown": grownFileIsMapped, "merged": nativeWritersAreMerged, "moved": nativeDescriptorsOfMovedDirectories,
+		"reopened": appendAfterCloseIsAnEdit, "extents": filesHaveExtents, "grown": grownFileIsMapped, "merged": nativeWritersAreMerged, "moved": nativeDescriptorsOfMovedDirectories,
 		"replaced-dir": nativeDirectoryIsReplaced, "pipe": long(nativeRemovedPipeStaysOpen),
 		"commands": nativeCommands, "cache": nativeLoadAndPin, "s3": nativeS3, "python": nativePython,
 		"snapshots": nativeSnapshots, "snapshots-by-s3": nativeSnapshotsByS3, "data-set": long(nativeSnapshotAsDataSet),

@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 
 	"golang.org/x/sync/errgroup"
+	"golang.org/x/sys/unix"
 
 	"millrace/internal/must"
 	"millrace/internal/testenv"
@@ -41,6 +42,19 @@ func filesHaveExtents(s *site) {
 	testenv.RequireCommand(s.t, "python3", "--version")
 	s.script("python3", "extents.py", s.path(""), s.elsewhere(""))
 	s.has("named", "whole and more")
+}
+
+// appendAfterCloseIsAnEdit holds back the RELEASE of the first writer, which the kernel sends in the background.
+func appendAfterCloseIsAnEdit(s *site) {
+	first := s.create("f", longText())
+	late, err := unix.FcntlInt(first.Fd(), unix.F_DUPFD_CLOEXEC, 0)
+	s.ok(errors.Join(err, first.Close()))
+	s.ok(errors.Join(s.open("f", os.O_WRONLY|os.O_APPEND, "+").Close(), unix.Close(late)))
+	s.has("f", longText()+"+")
+	reader := s.open("f", os.O_RDONLY, "")
+	s.put("f", "new")
+	s.reads(reader, "new")
+	s.ok(reader.Close())
 }
 
 func replacedDirectoryHasNoLinks(s *site) {

@@ -69,6 +69,9 @@ func (t *FS) enterLive(o *openFile, by *gofuse.Caller, flags uint32, fence uint6
 		}
 		n.open.draft = &draft{Draft: openfile.NewDraft(w)}
 		t.nodes.setWriting(n, true)
+	} else if d := n.open.draft; d.closed && n.unsaved == nil {
+		// The RELEASE of that close may be on its way. What this writer adds is an edit all the same.
+		_ = t.Leader.ResetWriter(d.Writer, n.version) // the next write tells
 	}
 	if n.open.draft.holders++; flags&syscall.O_TRUNC == 0 {
 		return nil
