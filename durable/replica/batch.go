@@ -281,6 +281,10 @@ func (b *Batch) Compact(ctx context.Context) error {
 		if err := b.rewrite(ctx, []uint64{worst}, func() {}); err != nil {
 			return err
 		}
+		select {
+		case b.node.compacted <- struct{}{}:
+		default:
+		}
 	}
 	return nil
 }

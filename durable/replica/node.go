@@ -22,7 +22,6 @@ import (
 	"millrace/internal/gopool"
 	"millrace/internal/rpcconn"
 	"millrace/internal/session"
-	"millrace/internal/wait"
 )
 
 const (
@@ -74,11 +73,12 @@ type Node struct {
 	api.UnimplementedReplicaServiceServer
 	Config
 
-	tasks  *gopool.Owner
-	holds  holds
-	peers  peers
-	chunks sync.Pool                    // *chunkBuffer
-	buried *lru.Cache[uint64, struct{}] // the replicas whose tombstones came last
+	tasks     *gopool.Owner
+	holds     holds
+	peers     peers
+	chunks    sync.Pool                    // *chunkBuffer
+	buried    *lru.Cache[uint64, struct{}] // the replicas whose tombstones came last
+	compacted chan struct{}                // a batch has let go of a segment
 
 	code     erasure.Code
 	encoding *semaphore.Weighted // held while a segment is in memory
@@ -90,7 +90,7 @@ type Node struct {
 
 // New makes a node, and starts nothing.
 func New(cfg Config) *Node {
-	n := &Node{Config: cfg, tasks: gopool.NewOwner(idleGoroutines), unreadable: make(map[uint64]bool)}
+	n := &Node{Config: cfg, tasks: gopool.NewOwner(idleGoroutines), unreadable: make(map[uint64]bool), compacted: make(chan struct{}, 1)}
 	n.chunks.New = func() any { return new(chunkBuffer) }
 	n.holds.node, n.holds.pools, n.holds.open = n, make(map[purpose]*pool), make(map[*primary]bool)
 	n.buried, _ = lru.New[uint64, struct{}](maxBuried) // fails for a size below one only
@@ -123,7 +123,8 @@ func (n *Node) Run(ctx context.Context) {
 	defer n.stop(context.WithoutCancel(ctx))
 	tombstones := make(chan []uint64, 1)
 	n.tasks.Start(func() { n.tend(ctx, tombstones) }) // by itself, since a slow disk must not delay renewals
-	for used := n.Store.Used(); wait.For(ctx, session.RenewEvery) == nil; {
+	var hurried time.Time
+	for used := n.Store.Used(); n.awaitRenewal(ctx, &hurried); {
 		if used = used || n.Bound(); !used {
 			continue
 		}
@@ -137,6 +138,22 @@ func (n *Node) Run(ctx context.Context) {
 		default: // a later renewal names them again
 		}
 	}
+}
+
+// awaitRenewal is false when ctx ends. Segments are freed by way of renewals, so these come ten times as often
+// after a batch was compacted, which was last at the time hurried.
+func (n *Node) awaitRenewal(ctx context.Context, hurried *time.Time) bool {
+	pause := session.RenewEvery
+	if time.Since(*hurried) < pause {
+		pause /= 10
+	}
+	select {
+	case <-n.compacted:
+		*hurried = time.Now()
+	case <-time.After(pause):
+	case <-ctx.Done():
+	}
+	return ctx.Err() == nil
 }
 
 // Renew renews the session now. Its report also names the volumes in which a draft is about to begin.
