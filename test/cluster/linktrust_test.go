@@ -15,6 +15,7 @@ import (
 	"millrace/client"
 	"millrace/internal/must"
 	"millrace/internal/testenv"
+	"millrace/internal/testmode"
 )
 
 // homes is a secure cluster in which Bob has made a link to Ann's home, and an administrator one for him.
@@ -117,6 +118,7 @@ func (h *homes) wantLink(t *testing.T, p string) {
 }
 
 func TestCopiesKeepTheTrustOfLinks(t *testing.T) {
+	testmode.Long(t)
 	t.Parallel()
 	h := startHomes(t)
 	h.bindCloud(t, "/again", h.back, "read-only")
