@@ -887,6 +887,7 @@ type WorkerInfo struct {
 	State         string                 `protobuf:"bytes,3,opt,name=state,proto3" json:"state,omitempty"` // "live", "suspect", "lost", "draining"
 	Tiers         []*Tier                `protobuf:"bytes,4,rep,name=tiers,proto3" json:"tiers,omitempty"`
 	Version       string                 `protobuf:"bytes,5,opt,name=version,proto3" json:"version,omitempty"` // of its program; empty: it does not say, as older ones
+	Writes        *WorkerWrites          `protobuf:"bytes,6,opt,name=writes,proto3" json:"writes,omitempty"`   // by its last heartbeat
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -954,6 +955,13 @@ func (x *WorkerInfo) GetVersion() string {
 		return x.Version
 	}
 	return ""
+}
+
+func (x *WorkerInfo) GetWrites() *WorkerWrites {
+	if x != nil {
+		return x.Writes
+	}
+	return nil
 }
 
 // Counters are sums since a process started.
@@ -2079,6 +2087,128 @@ func (x *S3Reply) GetMessage() []byte {
 	return nil
 }
 
+// DraftRef names a draft in a tree that can outlive its worker. It needs the feature savepoints.
+type DraftRef struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Slot          string                 `protobuf:"bytes,1,opt,name=slot,proto3" json:"slot,omitempty"`          // random: 16 to 64 letters and digits. A client uses it for one draft after the other
+	Sequence      uint64                 `protobuf:"varint,2,opt,name=sequence,proto3" json:"sequence,omitempty"` // of the draft in its slot, from 1
+	Attempt       uint64                 `protobuf:"varint,3,opt,name=attempt,proto3" json:"attempt,omitempty"`   // grows with each failover, and so fences the earlier primaries
+	Saved         uint64                 `protobuf:"varint,4,opt,name=saved,proto3" json:"saved,omitempty"`       // the last change that the sender knows to be in the savepoint
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DraftRef) Reset() {
+	*x = DraftRef{}
+	mi := &file_common_proto_msgTypes[21]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DraftRef) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DraftRef) ProtoMessage() {}
+
+func (x *DraftRef) ProtoReflect() protoreflect.Message {
+	mi := &file_common_proto_msgTypes[21]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DraftRef.ProtoReflect.Descriptor instead.
+func (*DraftRef) Descriptor() ([]byte, []int) {
+	return file_common_proto_rawDescGZIP(), []int{21}
+}
+
+func (x *DraftRef) GetSlot() string {
+	if x != nil {
+		return x.Slot
+	}
+	return ""
+}
+
+func (x *DraftRef) GetSequence() uint64 {
+	if x != nil {
+		return x.Sequence
+	}
+	return 0
+}
+
+func (x *DraftRef) GetAttempt() uint64 {
+	if x != nil {
+		return x.Attempt
+	}
+	return 0
+}
+
+func (x *DraftRef) GetSaved() uint64 {
+	if x != nil {
+		return x.Saved
+	}
+	return 0
+}
+
+// WorkerWrites says whether a stop of a worker would harm writers.
+type WorkerWrites struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Drafts        int64                  `protobuf:"varint,1,opt,name=drafts,proto3" json:"drafts,omitempty"`
+	Accepting     bool                   `protobuf:"varint,2,opt,name=accepting,proto3" json:"accepting,omitempty"` // it knows of no drain, so more may come
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *WorkerWrites) Reset() {
+	*x = WorkerWrites{}
+	mi := &file_common_proto_msgTypes[22]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *WorkerWrites) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*WorkerWrites) ProtoMessage() {}
+
+func (x *WorkerWrites) ProtoReflect() protoreflect.Message {
+	mi := &file_common_proto_msgTypes[22]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use WorkerWrites.ProtoReflect.Descriptor instead.
+func (*WorkerWrites) Descriptor() ([]byte, []int) {
+	return file_common_proto_rawDescGZIP(), []int{22}
+}
+
+func (x *WorkerWrites) GetDrafts() int64 {
+	if x != nil {
+		return x.Drafts
+	}
+	return 0
+}
+
+func (x *WorkerWrites) GetAccepting() bool {
+	if x != nil {
+		return x.Accepting
+	}
+	return false
+}
+
 var File_common_proto protoreflect.FileDescriptor
 
 const file_common_proto_rawDesc = "" +
@@ -2168,14 +2298,15 @@ const file_common_proto_rawDesc = "" +
 	"\x0efailure_domain\x18\x06 \x01(\tR\rfailureDomain\"=\n" +
 	"\x05Build\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\tR\aversion\x12\x1a\n" +
-	"\bfeatures\x18\x02 \x03(\tR\bfeatures\"\xb1\x01\n" +
+	"\bfeatures\x18\x02 \x03(\tR\bfeatures\"\xe4\x01\n" +
 	"\n" +
 	"WorkerInfo\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12:\n" +
 	"\taddresses\x18\x02 \x01(\v2\x1c.millrace.v1.WorkerAddressesR\taddresses\x12\x14\n" +
 	"\x05state\x18\x03 \x01(\tR\x05state\x12'\n" +
 	"\x05tiers\x18\x04 \x03(\v2\x11.millrace.v1.TierR\x05tiers\x12\x18\n" +
-	"\aversion\x18\x05 \x01(\tR\aversion\"\xc5\x06\n" +
+	"\aversion\x18\x05 \x01(\tR\aversion\x121\n" +
+	"\x06writes\x18\x06 \x01(\v2\x19.millrace.v1.WorkerWritesR\x06writes\"\xc5\x06\n" +
 	"\bCounters\x12!\n" +
 	"\fbytes_served\x18\x01 \x01(\x03R\vbytesServed\x12$\n" +
 	"\x0eufs_bytes_read\x18\x02 \x01(\x03R\fufsBytesRead\x12$\n" +
@@ -2315,7 +2446,15 @@ const file_common_proto_rawDesc = "" +
 	"\amessage\x18\x05 \x01(\fR\amessage\x1a9\n" +
 	"\vHeaderEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01*L\n" +
+	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01\"j\n" +
+	"\bDraftRef\x12\x12\n" +
+	"\x04slot\x18\x01 \x01(\tR\x04slot\x12\x1a\n" +
+	"\bsequence\x18\x02 \x01(\x04R\bsequence\x12\x18\n" +
+	"\aattempt\x18\x03 \x01(\x04R\aattempt\x12\x14\n" +
+	"\x05saved\x18\x04 \x01(\x04R\x05saved\"D\n" +
+	"\fWorkerWrites\x12\x16\n" +
+	"\x06drafts\x18\x01 \x01(\x03R\x06drafts\x12\x1c\n" +
+	"\taccepting\x18\x02 \x01(\bR\taccepting*L\n" +
 	"\bFileType\x12\x19\n" +
 	"\x15FILE_TYPE_UNSPECIFIED\x10\x00\x12\x12\n" +
 	"\x0eFILE_TYPE_FILE\x10\x01\x12\x11\n" +
@@ -2334,7 +2473,7 @@ func file_common_proto_rawDescGZIP() []byte {
 }
 
 var file_common_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_common_proto_msgTypes = make([]protoimpl.MessageInfo, 26)
+var file_common_proto_msgTypes = make([]protoimpl.MessageInfo, 28)
 var file_common_proto_goTypes = []any{
 	(FileType)(0),           // 0: millrace.v1.FileType
 	(*Entry)(nil),           // 1: millrace.v1.Entry
@@ -2358,32 +2497,35 @@ var file_common_proto_goTypes = []any{
 	(*Xattr)(nil),           // 19: millrace.v1.Xattr
 	(*S3Request)(nil),       // 20: millrace.v1.S3Request
 	(*S3Reply)(nil),         // 21: millrace.v1.S3Reply
-	nil,                     // 22: millrace.v1.UFSMount.OptionsEntry
-	nil,                     // 23: millrace.v1.Counters.UfsRequestsEntry
-	nil,                     // 24: millrace.v1.S3Request.QueryEntry
-	nil,                     // 25: millrace.v1.S3Request.HeaderEntry
-	nil,                     // 26: millrace.v1.S3Reply.HeaderEntry
+	(*DraftRef)(nil),        // 22: millrace.v1.DraftRef
+	(*WorkerWrites)(nil),    // 23: millrace.v1.WorkerWrites
+	nil,                     // 24: millrace.v1.UFSMount.OptionsEntry
+	nil,                     // 25: millrace.v1.Counters.UfsRequestsEntry
+	nil,                     // 26: millrace.v1.S3Request.QueryEntry
+	nil,                     // 27: millrace.v1.S3Request.HeaderEntry
+	nil,                     // 28: millrace.v1.S3Reply.HeaderEntry
 }
 var file_common_proto_depIdxs = []int32{
 	0,  // 0: millrace.v1.Entry.type:type_name -> millrace.v1.FileType
 	13, // 1: millrace.v1.Entry.attr:type_name -> millrace.v1.Attr
-	22, // 2: millrace.v1.UFSMount.options:type_name -> millrace.v1.UFSMount.OptionsEntry
+	24, // 2: millrace.v1.UFSMount.options:type_name -> millrace.v1.UFSMount.OptionsEntry
 	2,  // 3: millrace.v1.Mounts.mounts:type_name -> millrace.v1.UFSMount
 	4,  // 4: millrace.v1.Placement.workers:type_name -> millrace.v1.PlacedWorker
 	8,  // 5: millrace.v1.WorkerInfo.addresses:type_name -> millrace.v1.WorkerAddresses
 	6,  // 6: millrace.v1.WorkerInfo.tiers:type_name -> millrace.v1.Tier
-	23, // 7: millrace.v1.Counters.ufs_requests:type_name -> millrace.v1.Counters.UfsRequestsEntry
-	14, // 8: millrace.v1.Attr.inode:type_name -> millrace.v1.Inode
-	17, // 9: millrace.v1.ClientUpload.parts:type_name -> millrace.v1.ClientParts
-	19, // 10: millrace.v1.AttrChange.xattrs:type_name -> millrace.v1.Xattr
-	24, // 11: millrace.v1.S3Request.query:type_name -> millrace.v1.S3Request.QueryEntry
-	25, // 12: millrace.v1.S3Request.header:type_name -> millrace.v1.S3Request.HeaderEntry
-	26, // 13: millrace.v1.S3Reply.header:type_name -> millrace.v1.S3Reply.HeaderEntry
-	14, // [14:14] is the sub-list for method output_type
-	14, // [14:14] is the sub-list for method input_type
-	14, // [14:14] is the sub-list for extension type_name
-	14, // [14:14] is the sub-list for extension extendee
-	0,  // [0:14] is the sub-list for field type_name
+	23, // 7: millrace.v1.WorkerInfo.writes:type_name -> millrace.v1.WorkerWrites
+	25, // 8: millrace.v1.Counters.ufs_requests:type_name -> millrace.v1.Counters.UfsRequestsEntry
+	14, // 9: millrace.v1.Attr.inode:type_name -> millrace.v1.Inode
+	17, // 10: millrace.v1.ClientUpload.parts:type_name -> millrace.v1.ClientParts
+	19, // 11: millrace.v1.AttrChange.xattrs:type_name -> millrace.v1.Xattr
+	26, // 12: millrace.v1.S3Request.query:type_name -> millrace.v1.S3Request.QueryEntry
+	27, // 13: millrace.v1.S3Request.header:type_name -> millrace.v1.S3Request.HeaderEntry
+	28, // 14: millrace.v1.S3Reply.header:type_name -> millrace.v1.S3Reply.HeaderEntry
+	15, // [15:15] is the sub-list for method output_type
+	15, // [15:15] is the sub-list for method input_type
+	15, // [15:15] is the sub-list for extension type_name
+	15, // [15:15] is the sub-list for extension extendee
+	0,  // [0:15] is the sub-list for field type_name
 }
 
 func init() { file_common_proto_init() }
@@ -2400,7 +2542,7 @@ func file_common_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_common_proto_rawDesc), len(file_common_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   26,
+			NumMessages:   28,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

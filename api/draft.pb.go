@@ -37,20 +37,25 @@ const (
 	DraftOp_DRAFT_OP_LIST DraftOp = 7
 	// A commit that sends the draft as a part of somebody else's multipart upload.
 	DraftOp_DRAFT_OP_COMMIT_PART DraftOp = 8
+	// These are for drafts with a ref.
+	DraftOp_DRAFT_OP_SAVE   DraftOp = 9  // waits for a savepoint, which may lack the last changes
+	DraftOp_DRAFT_OP_RESUME DraftOp = 10 // begins an attempt from the savepoint. The writer then sends the later changes again
 )
 
 // Enum value maps for DraftOp.
 var (
 	DraftOp_name = map[int32]string{
-		0: "DRAFT_OP_UNSPECIFIED",
-		1: "DRAFT_OP_WRITE",
-		2: "DRAFT_OP_TRUNCATE",
-		3: "DRAFT_OP_READ",
-		4: "DRAFT_OP_COMMIT",
-		5: "DRAFT_OP_KEEP",
-		6: "DRAFT_OP_DISCARD",
-		7: "DRAFT_OP_LIST",
-		8: "DRAFT_OP_COMMIT_PART",
+		0:  "DRAFT_OP_UNSPECIFIED",
+		1:  "DRAFT_OP_WRITE",
+		2:  "DRAFT_OP_TRUNCATE",
+		3:  "DRAFT_OP_READ",
+		4:  "DRAFT_OP_COMMIT",
+		5:  "DRAFT_OP_KEEP",
+		6:  "DRAFT_OP_DISCARD",
+		7:  "DRAFT_OP_LIST",
+		8:  "DRAFT_OP_COMMIT_PART",
+		9:  "DRAFT_OP_SAVE",
+		10: "DRAFT_OP_RESUME",
 	}
 	DraftOp_value = map[string]int32{
 		"DRAFT_OP_UNSPECIFIED": 0,
@@ -62,6 +67,8 @@ var (
 		"DRAFT_OP_DISCARD":     6,
 		"DRAFT_OP_LIST":        7,
 		"DRAFT_OP_COMMIT_PART": 8,
+		"DRAFT_OP_SAVE":        9,
+		"DRAFT_OP_RESUME":      10,
 	}
 )
 
@@ -120,10 +127,12 @@ type DraftRequest struct {
 	SinglePut  bool        `protobuf:"varint,18,opt,name=single_put,json=singlePut,proto3" json:"single_put,omitempty"` // the file is to be sent in one request, unless space for drafts runs out
 	// In a native under-store: the file, whatever its name is by now. The commit merges the
 	// draft with those of other writers, unless it is not strict and so replaces the content.
-	Inode         uint64 `protobuf:"varint,19,opt,name=inode,proto3" json:"inode,omitempty"`
-	Through       bool   `protobuf:"varint,20,opt,name=through,proto3" json:"through,omitempty"` // under write-back: the file goes straight to the under-store, and tag is the object's
-	Account       string `protobuf:"bytes,21,opt,name=account,proto3" json:"account,omitempty"`  // for whom a gateway writes, as in Rights
-	User          string `protobuf:"bytes,22,opt,name=user,proto3" json:"user,omitempty"`        // whose share of the limits on open files the draft takes
+	Inode         uint64    `protobuf:"varint,19,opt,name=inode,proto3" json:"inode,omitempty"`
+	Through       bool      `protobuf:"varint,20,opt,name=through,proto3" json:"through,omitempty"` // under write-back: the file goes straight to the under-store, and tag is the object's
+	Account       string    `protobuf:"bytes,21,opt,name=account,proto3" json:"account,omitempty"`  // for whom a gateway writes, as in Rights
+	User          string    `protobuf:"bytes,22,opt,name=user,proto3" json:"user,omitempty"`        // whose share of the limits on open files the draft takes
+	Ref           *DraftRef `protobuf:"bytes,23,opt,name=ref,proto3" json:"ref,omitempty"`          // the writer keeps its changes until they are saved
+	Save          bool      `protobuf:"varint,24,opt,name=save,proto3" json:"save,omitempty"`       // with ref: a savepoint is to begin in the background, after this write or KEEP. A DISCARD drops it
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -312,6 +321,20 @@ func (x *DraftRequest) GetUser() string {
 	return ""
 }
 
+func (x *DraftRequest) GetRef() *DraftRef {
+	if x != nil {
+		return x.Ref
+	}
+	return nil
+}
+
+func (x *DraftRequest) GetSave() bool {
+	if x != nil {
+		return x.Save
+	}
+	return false
+}
+
 // DraftCommit is how a draft is to be committed.
 type DraftCommit struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -490,17 +513,23 @@ func (x *DraftCommit) GetLog() bool {
 
 // DraftReply answers a DraftRequest.
 type DraftReply struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	NowMs         int64                  `protobuf:"varint,1,opt,name=now_ms,json=nowMs,proto3" json:"now_ms,omitempty"` // the worker's clock
-	Pending       bool                   `protobuf:"varint,2,opt,name=pending,proto3" json:"pending,omitempty"`          // it is not done yet: repeat the request
-	Failure       []byte                 `protobuf:"bytes,3,opt,name=failure,proto3" json:"failure,omitempty"`           // why it failed for good; empty if it did not
-	Kind          uint32                 `protobuf:"varint,4,opt,name=kind,proto3" json:"kind,omitempty"`                // of the failure, see internal/errs
-	Data          []byte                 `protobuf:"bytes,5,opt,name=data,proto3" json:"data,omitempty"`                 // of a read
-	Entry         *Entry                 `protobuf:"bytes,6,opt,name=entry,proto3" json:"entry,omitempty"`               // of a commit, with its ticket
-	Recovery      []*RecoveryFile        `protobuf:"bytes,7,rep,name=recovery,proto3" json:"recovery,omitempty"`         // of a list
-	Part          *S3Reply               `protobuf:"bytes,8,opt,name=part,proto3" json:"part,omitempty"`                 // of DRAFT_OP_COMMIT_PART
-	Outgrown      bool                   `protobuf:"varint,9,opt,name=outgrown,proto3" json:"outgrown,omitempty"`        // under write-back, the file does not fit on the workers' disks: each commit stores all of it
-	Retained      bool                   `protobuf:"varint,10,opt,name=retained,proto3" json:"retained,omitempty"`       // the draft outlasts this failure of its commit, which takes the number of a change
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	NowMs    int64                  `protobuf:"varint,1,opt,name=now_ms,json=nowMs,proto3" json:"now_ms,omitempty"` // the worker's clock
+	Pending  bool                   `protobuf:"varint,2,opt,name=pending,proto3" json:"pending,omitempty"`          // it is not done yet: repeat the request
+	Failure  []byte                 `protobuf:"bytes,3,opt,name=failure,proto3" json:"failure,omitempty"`           // why it failed for good; empty if it did not
+	Kind     uint32                 `protobuf:"varint,4,opt,name=kind,proto3" json:"kind,omitempty"`                // of the failure, see internal/errs
+	Data     []byte                 `protobuf:"bytes,5,opt,name=data,proto3" json:"data,omitempty"`                 // of a read
+	Entry    *Entry                 `protobuf:"bytes,6,opt,name=entry,proto3" json:"entry,omitempty"`               // of a commit, with its ticket
+	Recovery []*RecoveryFile        `protobuf:"bytes,7,rep,name=recovery,proto3" json:"recovery,omitempty"`         // of a list
+	Part     *S3Reply               `protobuf:"bytes,8,opt,name=part,proto3" json:"part,omitempty"`                 // of DRAFT_OP_COMMIT_PART
+	Outgrown bool                   `protobuf:"varint,9,opt,name=outgrown,proto3" json:"outgrown,omitempty"`        // under write-back, the file does not fit on the workers' disks: each commit stores all of it
+	Retained bool                   `protobuf:"varint,10,opt,name=retained,proto3" json:"retained,omitempty"`       // the draft outlasts this failure of its commit, which takes the number of a change
+	// For a request with a ref:
+	Resumable     bool   `protobuf:"varint,11,opt,name=resumable,proto3" json:"resumable,omitempty"` // of a change or SAVE; without it, the writer need not keep changes
+	Saved         uint64 `protobuf:"varint,12,opt,name=saved,proto3" json:"saved,omitempty"`         // as in DraftRef
+	Lost          bool   `protobuf:"varint,13,opt,name=lost,proto3" json:"lost,omitempty"`           // the failure ends only this attempt
+	Recording     bool   `protobuf:"varint,14,opt,name=recording,proto3" json:"recording,omitempty"` // the masters record commits by their refs, from now on
+	Committed     bool   `protobuf:"varint,15,opt,name=committed,proto3" json:"committed,omitempty"` // of RESUME: an earlier attempt has done that. A commit returns its result
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -601,6 +630,41 @@ func (x *DraftReply) GetOutgrown() bool {
 func (x *DraftReply) GetRetained() bool {
 	if x != nil {
 		return x.Retained
+	}
+	return false
+}
+
+func (x *DraftReply) GetResumable() bool {
+	if x != nil {
+		return x.Resumable
+	}
+	return false
+}
+
+func (x *DraftReply) GetSaved() uint64 {
+	if x != nil {
+		return x.Saved
+	}
+	return 0
+}
+
+func (x *DraftReply) GetLost() bool {
+	if x != nil {
+		return x.Lost
+	}
+	return false
+}
+
+func (x *DraftReply) GetRecording() bool {
+	if x != nil {
+		return x.Recording
+	}
+	return false
+}
+
+func (x *DraftReply) GetCommitted() bool {
+	if x != nil {
+		return x.Committed
 	}
 	return false
 }
@@ -710,7 +774,7 @@ var File_draft_proto protoreflect.FileDescriptor
 
 const file_draft_proto_rawDesc = "" +
 	"\n" +
-	"\vdraft.proto\x12\vmillrace.v1\x1a\fcommon.proto\"\xc5\x05\n" +
+	"\vdraft.proto\x12\vmillrace.v1\x1a\fcommon.proto\"\x82\x06\n" +
 	"\fDraftRequest\x12$\n" +
 	"\x02op\x18\x01 \x01(\x0e2\x14.millrace.v1.DraftOpR\x02op\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\tR\x02id\x12\x19\n" +
@@ -737,7 +801,9 @@ const file_draft_proto_rawDesc = "" +
 	"\x05inode\x18\x13 \x01(\x04R\x05inode\x12\x18\n" +
 	"\athrough\x18\x14 \x01(\bR\athrough\x12\x18\n" +
 	"\aaccount\x18\x15 \x01(\tR\aaccount\x12\x12\n" +
-	"\x04user\x18\x16 \x01(\tR\x04user\x1a:\n" +
+	"\x04user\x18\x16 \x01(\tR\x04user\x12'\n" +
+	"\x03ref\x18\x17 \x01(\v2\x15.millrace.v1.DraftRefR\x03ref\x12\x12\n" +
+	"\x04save\x18\x18 \x01(\bR\x04save\x1a:\n" +
 	"\fHeadersEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01\"\x91\x04\n" +
@@ -763,7 +829,7 @@ const file_draft_proto_rawDesc = "" +
 	"truncation\x18\x0f \x01(\v2\x17.millrace.v1.TruncationR\n" +
 	"truncation\x12\x14\n" +
 	"\x05aside\x18\x10 \x01(\bR\x05aside\x12\x10\n" +
-	"\x03log\x18\x11 \x01(\bR\x03log\"\xc2\x02\n" +
+	"\x03log\x18\x11 \x01(\bR\x03log\"\xc6\x03\n" +
 	"\n" +
 	"DraftReply\x12\x15\n" +
 	"\x06now_ms\x18\x01 \x01(\x03R\x05nowMs\x12\x18\n" +
@@ -776,7 +842,12 @@ const file_draft_proto_rawDesc = "" +
 	"\x04part\x18\b \x01(\v2\x14.millrace.v1.S3ReplyR\x04part\x12\x1a\n" +
 	"\boutgrown\x18\t \x01(\bR\boutgrown\x12\x1a\n" +
 	"\bretained\x18\n" +
-	" \x01(\bR\bretained\"\xbe\x01\n" +
+	" \x01(\bR\bretained\x12\x1c\n" +
+	"\tresumable\x18\v \x01(\bR\tresumable\x12\x14\n" +
+	"\x05saved\x18\f \x01(\x04R\x05saved\x12\x12\n" +
+	"\x04lost\x18\r \x01(\bR\x04lost\x12\x1c\n" +
+	"\trecording\x18\x0e \x01(\bR\trecording\x12\x1c\n" +
+	"\tcommitted\x18\x0f \x01(\bR\tcommitted\"\xbe\x01\n" +
 	"\fRecoveryFile\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04path\x18\x02 \x01(\fR\x04path\x12\x12\n" +
@@ -785,7 +856,7 @@ const file_draft_proto_rawDesc = "" +
 	"\bsince_ms\x18\x05 \x01(\x03R\asinceMs\x12\x19\n" +
 	"\buntil_ms\x18\x06 \x01(\x03R\auntilMs\x12\x16\n" +
 	"\x06reason\x18\a \x01(\fR\x06reason\x12\x10\n" +
-	"\x03dir\x18\b \x01(\fR\x03dir*\xcc\x01\n" +
+	"\x03dir\x18\b \x01(\fR\x03dir*\xf4\x01\n" +
 	"\aDraftOp\x12\x18\n" +
 	"\x14DRAFT_OP_UNSPECIFIED\x10\x00\x12\x12\n" +
 	"\x0eDRAFT_OP_WRITE\x10\x01\x12\x15\n" +
@@ -795,7 +866,10 @@ const file_draft_proto_rawDesc = "" +
 	"\rDRAFT_OP_KEEP\x10\x05\x12\x14\n" +
 	"\x10DRAFT_OP_DISCARD\x10\x06\x12\x11\n" +
 	"\rDRAFT_OP_LIST\x10\a\x12\x18\n" +
-	"\x14DRAFT_OP_COMMIT_PART\x10\bB\x0eZ\fmillrace/apib\x06proto3"
+	"\x14DRAFT_OP_COMMIT_PART\x10\b\x12\x11\n" +
+	"\rDRAFT_OP_SAVE\x10\t\x12\x13\n" +
+	"\x0fDRAFT_OP_RESUME\x10\n" +
+	"B\x0eZ\fmillrace/apib\x06proto3"
 
 var (
 	file_draft_proto_rawDescOnce sync.Once
@@ -819,29 +893,31 @@ var file_draft_proto_goTypes = []any{
 	(*RecoveryFile)(nil), // 4: millrace.v1.RecoveryFile
 	nil,                  // 5: millrace.v1.DraftRequest.HeadersEntry
 	(*AttrChange)(nil),   // 6: millrace.v1.AttrChange
-	(*S3Request)(nil),    // 7: millrace.v1.S3Request
-	(*ClientUpload)(nil), // 8: millrace.v1.ClientUpload
-	(*Truncation)(nil),   // 9: millrace.v1.Truncation
-	(*Entry)(nil),        // 10: millrace.v1.Entry
-	(*S3Reply)(nil),      // 11: millrace.v1.S3Reply
+	(*DraftRef)(nil),     // 7: millrace.v1.DraftRef
+	(*S3Request)(nil),    // 8: millrace.v1.S3Request
+	(*ClientUpload)(nil), // 9: millrace.v1.ClientUpload
+	(*Truncation)(nil),   // 10: millrace.v1.Truncation
+	(*Entry)(nil),        // 11: millrace.v1.Entry
+	(*S3Reply)(nil),      // 12: millrace.v1.S3Reply
 }
 var file_draft_proto_depIdxs = []int32{
 	0,  // 0: millrace.v1.DraftRequest.op:type_name -> millrace.v1.DraftOp
 	5,  // 1: millrace.v1.DraftRequest.headers:type_name -> millrace.v1.DraftRequest.HeadersEntry
 	2,  // 2: millrace.v1.DraftRequest.commit:type_name -> millrace.v1.DraftCommit
 	6,  // 3: millrace.v1.DraftRequest.attr:type_name -> millrace.v1.AttrChange
-	6,  // 4: millrace.v1.DraftCommit.attr:type_name -> millrace.v1.AttrChange
-	7,  // 5: millrace.v1.DraftCommit.part:type_name -> millrace.v1.S3Request
-	8,  // 6: millrace.v1.DraftCommit.upload:type_name -> millrace.v1.ClientUpload
-	9,  // 7: millrace.v1.DraftCommit.truncation:type_name -> millrace.v1.Truncation
-	10, // 8: millrace.v1.DraftReply.entry:type_name -> millrace.v1.Entry
-	4,  // 9: millrace.v1.DraftReply.recovery:type_name -> millrace.v1.RecoveryFile
-	11, // 10: millrace.v1.DraftReply.part:type_name -> millrace.v1.S3Reply
-	11, // [11:11] is the sub-list for method output_type
-	11, // [11:11] is the sub-list for method input_type
-	11, // [11:11] is the sub-list for extension type_name
-	11, // [11:11] is the sub-list for extension extendee
-	0,  // [0:11] is the sub-list for field type_name
+	7,  // 4: millrace.v1.DraftRequest.ref:type_name -> millrace.v1.DraftRef
+	6,  // 5: millrace.v1.DraftCommit.attr:type_name -> millrace.v1.AttrChange
+	8,  // 6: millrace.v1.DraftCommit.part:type_name -> millrace.v1.S3Request
+	9,  // 7: millrace.v1.DraftCommit.upload:type_name -> millrace.v1.ClientUpload
+	10, // 8: millrace.v1.DraftCommit.truncation:type_name -> millrace.v1.Truncation
+	11, // 9: millrace.v1.DraftReply.entry:type_name -> millrace.v1.Entry
+	4,  // 10: millrace.v1.DraftReply.recovery:type_name -> millrace.v1.RecoveryFile
+	12, // 11: millrace.v1.DraftReply.part:type_name -> millrace.v1.S3Reply
+	12, // [12:12] is the sub-list for method output_type
+	12, // [12:12] is the sub-list for method input_type
+	12, // [12:12] is the sub-list for extension type_name
+	12, // [12:12] is the sub-list for extension extendee
+	0,  // [0:12] is the sub-list for field type_name
 }
 
 func init() { file_draft_proto_init() }

@@ -2798,6 +2798,7 @@ type HeartbeatRequest struct {
 	UfsTroubles    []*UFSTrouble          `protobuf:"bytes,30,rep,name=ufs_troubles,json=ufsTroubles,proto3" json:"ufs_troubles,omitempty"`
 	RulesVersion   uint64                 `protobuf:"varint,80,opt,name=rules_version,json=rulesVersion,proto3" json:"rules_version,omitempty"` // of the rules that the worker has
 	Security       *MemberSecurity        `protobuf:"bytes,90,opt,name=security,proto3" json:"security,omitempty"`
+	Writes         *WorkerWrites          `protobuf:"bytes,11,opt,name=writes,proto3" json:"writes,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -2919,6 +2920,13 @@ func (x *HeartbeatRequest) GetRulesVersion() uint64 {
 func (x *HeartbeatRequest) GetSecurity() *MemberSecurity {
 	if x != nil {
 		return x.Security
+	}
+	return nil
+}
+
+func (x *HeartbeatRequest) GetWrites() *WorkerWrites {
+	if x != nil {
+		return x.Writes
 	}
 	return nil
 }
@@ -3524,7 +3532,7 @@ const file_master_proto_rawDesc = "" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x124\n" +
 	"\tplacement\x18\x02 \x01(\v2\x16.millrace.v1.PlacementR\tplacement\x12+\n" +
 	"\x06mounts\x18\x03 \x01(\v2\x13.millrace.v1.MountsR\x06mounts\x12(\n" +
-	"\x05rules\x18P \x01(\v2\x12.millrace.v1.RulesR\x05rules\"\xc8\x04\n" +
+	"\x05rules\x18P \x01(\v2\x12.millrace.v1.RulesR\x05rules\"\xfb\x04\n" +
 	"\x10HeartbeatRequest\x12\x1b\n" +
 	"\tworker_id\x18\x01 \x01(\tR\bworkerId\x12\x1f\n" +
 	"\vstart_epoch\x18\x02 \x01(\x04R\n" +
@@ -3540,7 +3548,8 @@ const file_master_proto_rawDesc = "" +
 	" \x01(\v2\x12.millrace.v1.BuildR\x05build\x12:\n" +
 	"\fufs_troubles\x18\x1e \x03(\v2\x17.millrace.v1.UFSTroubleR\vufsTroubles\x12#\n" +
 	"\rrules_version\x18P \x01(\x04R\frulesVersion\x127\n" +
-	"\bsecurity\x18Z \x01(\v2\x1b.millrace.v1.MemberSecurityR\bsecurity\"N\n" +
+	"\bsecurity\x18Z \x01(\v2\x1b.millrace.v1.MemberSecurityR\bsecurity\x121\n" +
+	"\x06writes\x18\v \x01(\v2\x19.millrace.v1.WorkerWritesR\x06writes\"N\n" +
 	"\tBlockHeat\x12\x17\n" +
 	"\afile_id\x18\x01 \x01(\fR\x06fileId\x12\x14\n" +
 	"\x05index\x18\x02 \x01(\rR\x05index\x12\x12\n" +
@@ -3677,6 +3686,7 @@ var file_master_proto_goTypes = []any{
 	(*WorkerAddresses)(nil),        // 63: millrace.v1.WorkerAddresses
 	(*Rules)(nil),                  // 64: millrace.v1.Rules
 	(*Tier)(nil),                   // 65: millrace.v1.Tier
+	(*WorkerWrites)(nil),           // 66: millrace.v1.WorkerWrites
 }
 var file_master_proto_depIdxs = []int32{
 	51, // 0: millrace.v1.StatReply.entry:type_name -> millrace.v1.Entry
@@ -3726,52 +3736,53 @@ var file_master_proto_depIdxs = []int32{
 	62, // 44: millrace.v1.HeartbeatRequest.build:type_name -> millrace.v1.Build
 	55, // 45: millrace.v1.HeartbeatRequest.ufs_troubles:type_name -> millrace.v1.UFSTrouble
 	59, // 46: millrace.v1.HeartbeatRequest.security:type_name -> millrace.v1.MemberSecurity
-	54, // 47: millrace.v1.HeartbeatReply.mounts:type_name -> millrace.v1.Mounts
-	61, // 48: millrace.v1.HeartbeatReply.placement:type_name -> millrace.v1.Placement
-	45, // 49: millrace.v1.HeartbeatReply.masters:type_name -> millrace.v1.MasterAddress
-	64, // 50: millrace.v1.HeartbeatReply.rules:type_name -> millrace.v1.Rules
-	57, // 51: millrace.v1.StatusReply.WorkerCountersEntry.value:type_name -> millrace.v1.Counters
-	4,  // 52: millrace.v1.NamespaceService.Stat:input_type -> millrace.v1.StatRequest
-	6,  // 53: millrace.v1.NamespaceService.List:input_type -> millrace.v1.ListRequest
-	10, // 54: millrace.v1.NamespaceService.Locate:input_type -> millrace.v1.LocateRequest
-	13, // 55: millrace.v1.NamespaceService.Usage:input_type -> millrace.v1.UsageRequest
-	15, // 56: millrace.v1.NamespaceService.Free:input_type -> millrace.v1.FreeRequest
-	2,  // 57: millrace.v1.NamespaceService.Expire:input_type -> millrace.v1.ExpireRequest
-	0,  // 58: millrace.v1.NamespaceService.AuthorizeTicket:input_type -> millrace.v1.AuthorizeTicketRequest
-	17, // 59: millrace.v1.UFSService.AddUFS:input_type -> millrace.v1.AddUFSRequest
-	19, // 60: millrace.v1.UFSService.ListUFS:input_type -> millrace.v1.ListUFSRequest
-	21, // 61: millrace.v1.UFSService.RemoveUFS:input_type -> millrace.v1.RemoveUFSRequest
-	23, // 62: millrace.v1.UFSService.SetUFS:input_type -> millrace.v1.SetUFSRequest
-	27, // 63: millrace.v1.ClusterService.Status:input_type -> millrace.v1.StatusRequest
-	33, // 64: millrace.v1.ClusterService.Watch:input_type -> millrace.v1.WatchRequest
-	25, // 65: millrace.v1.ClusterService.CheckUFS:input_type -> millrace.v1.CheckUFSRequest
-	36, // 66: millrace.v1.ClusterService.ReportClient:input_type -> millrace.v1.ReportClientRequest
-	40, // 67: millrace.v1.WorkerRegistryService.Register:input_type -> millrace.v1.RegisterRequest
-	42, // 68: millrace.v1.WorkerRegistryService.Heartbeat:input_type -> millrace.v1.HeartbeatRequest
-	46, // 69: millrace.v1.WorkerRegistryService.ReportBlocks:input_type -> millrace.v1.ReportBlocksRequest
-	5,  // 70: millrace.v1.NamespaceService.Stat:output_type -> millrace.v1.StatReply
-	8,  // 71: millrace.v1.NamespaceService.List:output_type -> millrace.v1.ListReply
-	12, // 72: millrace.v1.NamespaceService.Locate:output_type -> millrace.v1.LocateReply
-	14, // 73: millrace.v1.NamespaceService.Usage:output_type -> millrace.v1.UsageReply
-	16, // 74: millrace.v1.NamespaceService.Free:output_type -> millrace.v1.FreeReply
-	3,  // 75: millrace.v1.NamespaceService.Expire:output_type -> millrace.v1.ExpireReply
-	1,  // 76: millrace.v1.NamespaceService.AuthorizeTicket:output_type -> millrace.v1.AuthorizeTicketReply
-	18, // 77: millrace.v1.UFSService.AddUFS:output_type -> millrace.v1.AddUFSReply
-	20, // 78: millrace.v1.UFSService.ListUFS:output_type -> millrace.v1.ListUFSReply
-	22, // 79: millrace.v1.UFSService.RemoveUFS:output_type -> millrace.v1.RemoveUFSReply
-	24, // 80: millrace.v1.UFSService.SetUFS:output_type -> millrace.v1.SetUFSReply
-	29, // 81: millrace.v1.ClusterService.Status:output_type -> millrace.v1.StatusReply
-	34, // 82: millrace.v1.ClusterService.Watch:output_type -> millrace.v1.Membership
-	26, // 83: millrace.v1.ClusterService.CheckUFS:output_type -> millrace.v1.CheckUFSReply
-	39, // 84: millrace.v1.ClusterService.ReportClient:output_type -> millrace.v1.ReportClientReply
-	41, // 85: millrace.v1.WorkerRegistryService.Register:output_type -> millrace.v1.RegisterReply
-	44, // 86: millrace.v1.WorkerRegistryService.Heartbeat:output_type -> millrace.v1.HeartbeatReply
-	47, // 87: millrace.v1.WorkerRegistryService.ReportBlocks:output_type -> millrace.v1.ReportBlocksReply
-	70, // [70:88] is the sub-list for method output_type
-	52, // [52:70] is the sub-list for method input_type
-	52, // [52:52] is the sub-list for extension type_name
-	52, // [52:52] is the sub-list for extension extendee
-	0,  // [0:52] is the sub-list for field type_name
+	66, // 47: millrace.v1.HeartbeatRequest.writes:type_name -> millrace.v1.WorkerWrites
+	54, // 48: millrace.v1.HeartbeatReply.mounts:type_name -> millrace.v1.Mounts
+	61, // 49: millrace.v1.HeartbeatReply.placement:type_name -> millrace.v1.Placement
+	45, // 50: millrace.v1.HeartbeatReply.masters:type_name -> millrace.v1.MasterAddress
+	64, // 51: millrace.v1.HeartbeatReply.rules:type_name -> millrace.v1.Rules
+	57, // 52: millrace.v1.StatusReply.WorkerCountersEntry.value:type_name -> millrace.v1.Counters
+	4,  // 53: millrace.v1.NamespaceService.Stat:input_type -> millrace.v1.StatRequest
+	6,  // 54: millrace.v1.NamespaceService.List:input_type -> millrace.v1.ListRequest
+	10, // 55: millrace.v1.NamespaceService.Locate:input_type -> millrace.v1.LocateRequest
+	13, // 56: millrace.v1.NamespaceService.Usage:input_type -> millrace.v1.UsageRequest
+	15, // 57: millrace.v1.NamespaceService.Free:input_type -> millrace.v1.FreeRequest
+	2,  // 58: millrace.v1.NamespaceService.Expire:input_type -> millrace.v1.ExpireRequest
+	0,  // 59: millrace.v1.NamespaceService.AuthorizeTicket:input_type -> millrace.v1.AuthorizeTicketRequest
+	17, // 60: millrace.v1.UFSService.AddUFS:input_type -> millrace.v1.AddUFSRequest
+	19, // 61: millrace.v1.UFSService.ListUFS:input_type -> millrace.v1.ListUFSRequest
+	21, // 62: millrace.v1.UFSService.RemoveUFS:input_type -> millrace.v1.RemoveUFSRequest
+	23, // 63: millrace.v1.UFSService.SetUFS:input_type -> millrace.v1.SetUFSRequest
+	27, // 64: millrace.v1.ClusterService.Status:input_type -> millrace.v1.StatusRequest
+	33, // 65: millrace.v1.ClusterService.Watch:input_type -> millrace.v1.WatchRequest
+	25, // 66: millrace.v1.ClusterService.CheckUFS:input_type -> millrace.v1.CheckUFSRequest
+	36, // 67: millrace.v1.ClusterService.ReportClient:input_type -> millrace.v1.ReportClientRequest
+	40, // 68: millrace.v1.WorkerRegistryService.Register:input_type -> millrace.v1.RegisterRequest
+	42, // 69: millrace.v1.WorkerRegistryService.Heartbeat:input_type -> millrace.v1.HeartbeatRequest
+	46, // 70: millrace.v1.WorkerRegistryService.ReportBlocks:input_type -> millrace.v1.ReportBlocksRequest
+	5,  // 71: millrace.v1.NamespaceService.Stat:output_type -> millrace.v1.StatReply
+	8,  // 72: millrace.v1.NamespaceService.List:output_type -> millrace.v1.ListReply
+	12, // 73: millrace.v1.NamespaceService.Locate:output_type -> millrace.v1.LocateReply
+	14, // 74: millrace.v1.NamespaceService.Usage:output_type -> millrace.v1.UsageReply
+	16, // 75: millrace.v1.NamespaceService.Free:output_type -> millrace.v1.FreeReply
+	3,  // 76: millrace.v1.NamespaceService.Expire:output_type -> millrace.v1.ExpireReply
+	1,  // 77: millrace.v1.NamespaceService.AuthorizeTicket:output_type -> millrace.v1.AuthorizeTicketReply
+	18, // 78: millrace.v1.UFSService.AddUFS:output_type -> millrace.v1.AddUFSReply
+	20, // 79: millrace.v1.UFSService.ListUFS:output_type -> millrace.v1.ListUFSReply
+	22, // 80: millrace.v1.UFSService.RemoveUFS:output_type -> millrace.v1.RemoveUFSReply
+	24, // 81: millrace.v1.UFSService.SetUFS:output_type -> millrace.v1.SetUFSReply
+	29, // 82: millrace.v1.ClusterService.Status:output_type -> millrace.v1.StatusReply
+	34, // 83: millrace.v1.ClusterService.Watch:output_type -> millrace.v1.Membership
+	26, // 84: millrace.v1.ClusterService.CheckUFS:output_type -> millrace.v1.CheckUFSReply
+	39, // 85: millrace.v1.ClusterService.ReportClient:output_type -> millrace.v1.ReportClientReply
+	41, // 86: millrace.v1.WorkerRegistryService.Register:output_type -> millrace.v1.RegisterReply
+	44, // 87: millrace.v1.WorkerRegistryService.Heartbeat:output_type -> millrace.v1.HeartbeatReply
+	47, // 88: millrace.v1.WorkerRegistryService.ReportBlocks:output_type -> millrace.v1.ReportBlocksReply
+	71, // [71:89] is the sub-list for method output_type
+	53, // [53:71] is the sub-list for method input_type
+	53, // [53:53] is the sub-list for extension type_name
+	53, // [53:53] is the sub-list for extension extendee
+	0,  // [0:53] is the sub-list for field type_name
 }
 
 func init() { file_master_proto_init() }

@@ -315,6 +315,7 @@ type TreeChangeReply struct {
 	// Of a commit that was not made:
 	CopyUp        *CopyUp `protobuf:"bytes,4,opt,name=copy_up,json=copyUp,proto3" json:"copy_up,omitempty"` // this comes first
 	Full          bool    `protobuf:"varint,5,opt,name=full,proto3" json:"full,omitempty"`                  // pending_limit is reached. The leader has waited a moment, and may be asked again
+	Degraded      bool    `protobuf:"varint,7,opt,name=degraded,proto3" json:"degraded,omitempty"`          // bytes of its savepoint wait for a repair, or for their workers
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -387,6 +388,13 @@ func (x *TreeChangeReply) GetCopyUp() *CopyUp {
 func (x *TreeChangeReply) GetFull() bool {
 	if x != nil {
 		return x.Full
+	}
+	return false
+}
+
+func (x *TreeChangeReply) GetDegraded() bool {
+	if x != nil {
+		return x.Degraded
 	}
 	return false
 }
@@ -1087,6 +1095,7 @@ type RenewReply struct {
 	Layout        uint64   `protobuf:"fixed64,4,opt,name=layout,proto3" json:"layout,omitempty"`               // changes when new segments would be placed differently
 	Uploading     []uint64 `protobuf:"varint,5,rep,packed,name=uploading,proto3" json:"uploading,omitempty"`   // the volumes whose uploads succeed, and that take TreeCommit.staged
 	Freeing       bool     `protobuf:"varint,6,opt,name=freeing,proto3" json:"freeing,omitempty"`              // uploads are under way, or have just freed space
+	Recording     bool     `protobuf:"varint,8,opt,name=recording,proto3" json:"recording,omitempty"`          // as in DraftReply
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1166,6 +1175,13 @@ func (x *RenewReply) GetUploading() []uint64 {
 func (x *RenewReply) GetFreeing() bool {
 	if x != nil {
 		return x.Freeing
+	}
+	return false
+}
+
+func (x *RenewReply) GetRecording() bool {
+	if x != nil {
+		return x.Recording
 	}
 	return false
 }
@@ -1509,10 +1525,11 @@ type ExtentsRequest struct {
 	Length int64                  `protobuf:"varint,6,opt,name=length,proto3" json:"length,omitempty"`
 	// The reader's right to the version: the signature of its ticket, or the rights of a writer.
 	// Without either, the path must have the version now.
-	Signature     []byte  `protobuf:"bytes,7,opt,name=signature,proto3" json:"signature,omitempty"`
-	Rights        *Rights `protobuf:"bytes,8,opt,name=rights,proto3" json:"rights,omitempty"`
-	WithHeaders   bool    `protobuf:"varint,9,opt,name=with_headers,json=withHeaders,proto3" json:"with_headers,omitempty"`
-	Inode         uint64  `protobuf:"varint,10,opt,name=inode,proto3" json:"inode,omitempty"` // that the writer has open, if it is one by inode
+	Signature     []byte    `protobuf:"bytes,7,opt,name=signature,proto3" json:"signature,omitempty"`
+	Rights        *Rights   `protobuf:"bytes,8,opt,name=rights,proto3" json:"rights,omitempty"`
+	WithHeaders   bool      `protobuf:"varint,9,opt,name=with_headers,json=withHeaders,proto3" json:"with_headers,omitempty"`
+	Inode         uint64    `protobuf:"varint,10,opt,name=inode,proto3" json:"inode,omitempty"` // that the writer has open, if it is one by inode
+	Draft         *DraftRef `protobuf:"bytes,11,opt,name=draft,proto3" json:"draft,omitempty"`  // its savepoint is read, in place of a version
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1615,6 +1632,13 @@ func (x *ExtentsRequest) GetInode() uint64 {
 		return x.Inode
 	}
 	return 0
+}
+
+func (x *ExtentsRequest) GetDraft() *DraftRef {
+	if x != nil {
+		return x.Draft
+	}
+	return nil
 }
 
 type ExtentsReply struct {
@@ -1787,6 +1811,129 @@ func (x *StatFileRequest) GetPath() []byte {
 	return nil
 }
 
+// StepDraftRequest comes from the primary of a draft, which has authorized its writer.
+type StepDraftRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Op            *TreeOp                `protobuf:"bytes,1,opt,name=op,proto3" json:"op,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *StepDraftRequest) Reset() {
+	*x = StepDraftRequest{}
+	mi := &file_tree_proto_msgTypes[29]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *StepDraftRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*StepDraftRequest) ProtoMessage() {}
+
+func (x *StepDraftRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_tree_proto_msgTypes[29]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use StepDraftRequest.ProtoReflect.Descriptor instead.
+func (*StepDraftRequest) Descriptor() ([]byte, []int) {
+	return file_tree_proto_rawDescGZIP(), []int{29}
+}
+
+func (x *StepDraftRequest) GetOp() *TreeOp {
+	if x != nil {
+		return x.Op
+	}
+	return nil
+}
+
+// StepDraftReply answers it.
+type StepDraftReply struct {
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Expired bool                   `protobuf:"varint,1,opt,name=expired,proto3" json:"expired,omitempty"`        // as in TreeResult
+	Rewrite []uint64               `protobuf:"varint,2,rep,packed,name=rewrite,proto3" json:"rewrite,omitempty"` // likewise
+	// Of a draft that is resumed:
+	Savepoint     *Savepoint   `protobuf:"bytes,3,opt,name=savepoint,proto3" json:"savepoint,omitempty"`
+	Ranges        []*ByteRange `protobuf:"bytes,4,rep,name=ranges,proto3" json:"ranges,omitempty"` // that the savepoint has bytes in
+	Committed     bool         `protobuf:"varint,5,opt,name=committed,proto3" json:"committed,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *StepDraftReply) Reset() {
+	*x = StepDraftReply{}
+	mi := &file_tree_proto_msgTypes[30]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *StepDraftReply) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*StepDraftReply) ProtoMessage() {}
+
+func (x *StepDraftReply) ProtoReflect() protoreflect.Message {
+	mi := &file_tree_proto_msgTypes[30]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use StepDraftReply.ProtoReflect.Descriptor instead.
+func (*StepDraftReply) Descriptor() ([]byte, []int) {
+	return file_tree_proto_rawDescGZIP(), []int{30}
+}
+
+func (x *StepDraftReply) GetExpired() bool {
+	if x != nil {
+		return x.Expired
+	}
+	return false
+}
+
+func (x *StepDraftReply) GetRewrite() []uint64 {
+	if x != nil {
+		return x.Rewrite
+	}
+	return nil
+}
+
+func (x *StepDraftReply) GetSavepoint() *Savepoint {
+	if x != nil {
+		return x.Savepoint
+	}
+	return nil
+}
+
+func (x *StepDraftReply) GetRanges() []*ByteRange {
+	if x != nil {
+		return x.Ranges
+	}
+	return nil
+}
+
+func (x *StepDraftReply) GetCommitted() bool {
+	if x != nil {
+		return x.Committed
+	}
+	return false
+}
+
 var File_tree_proto protoreflect.FileDescriptor
 
 const file_tree_proto_rawDesc = "" +
@@ -1810,14 +1957,15 @@ const file_tree_proto_rawDesc = "" +
 	"\x06cursor\x18\x02 \x01(\fR\x06cursor\x12\x14\n" +
 	"\x05names\x18\x03 \x03(\fR\x05names\"=\n" +
 	"\x0fTreeXattrsReply\x12*\n" +
-	"\x06xattrs\x18\x01 \x03(\v2\x12.millrace.v1.XattrR\x06xattrs\"\xcb\x01\n" +
+	"\x06xattrs\x18\x01 \x03(\v2\x12.millrace.v1.XattrR\x06xattrs\"\xe7\x01\n" +
 	"\x0fTreeChangeReply\x12(\n" +
 	"\x05entry\x18\x01 \x01(\v2\x12.millrace.v1.EntryR\x05entry\x12\x18\n" +
 	"\aexpired\x18\x02 \x01(\bR\aexpired\x12\x18\n" +
 	"\arewrite\x18\x03 \x03(\x04R\arewrite\x12\x18\n" +
 	"\acopying\x18\x06 \x01(\bR\acopying\x12,\n" +
 	"\acopy_up\x18\x04 \x01(\v2\x13.millrace.v1.CopyUpR\x06copyUp\x12\x12\n" +
-	"\x04full\x18\x05 \x01(\bR\x04full\"U\n" +
+	"\x04full\x18\x05 \x01(\bR\x04full\x12\x1a\n" +
+	"\bdegraded\x18\a \x01(\bR\bdegraded\"U\n" +
 	"\x06CopyUp\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x125\n" +
 	"\aversion\x18\x02 \x01(\v2\x1b.millrace.v1.ExtentsRequestR\aversion\"e\n" +
@@ -1861,7 +2009,7 @@ const file_tree_proto_rawDesc = "" +
 	"\fRenewRequest\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x12\n" +
 	"\x04open\x18\x02 \x03(\x04R\x04open\x12+\n" +
-	"\x04disk\x18\x03 \x01(\v2\x17.millrace.v1.DiskReportR\x04disk\"\xf0\x01\n" +
+	"\x04disk\x18\x03 \x01(\v2\x17.millrace.v1.DiskReportR\x04disk\"\x8e\x02\n" +
 	"\n" +
 	"RenewReply\x12\x18\n" +
 	"\aexpired\x18\x01 \x01(\bR\aexpired\x12@\n" +
@@ -1872,7 +2020,8 @@ const file_tree_proto_rawDesc = "" +
 	"\x06silent\x18\x03 \x03(\tR\x06silent\x12\x16\n" +
 	"\x06layout\x18\x04 \x01(\x06R\x06layout\x12\x1c\n" +
 	"\tuploading\x18\x05 \x03(\x04R\tuploading\x12\x18\n" +
-	"\afreeing\x18\x06 \x01(\bR\afreeing\"k\n" +
+	"\afreeing\x18\x06 \x01(\bR\afreeing\x12\x1c\n" +
+	"\trecording\x18\b \x01(\bR\trecording\"k\n" +
 	"\x11PendingTruncation\x12\x16\n" +
 	"\x06volume\x18\x01 \x01(\x04R\x06volume\x12\x14\n" +
 	"\x05inode\x18\x02 \x01(\x04R\x05inode\x12\x0e\n" +
@@ -1896,7 +2045,7 @@ const file_tree_proto_rawDesc = "" +
 	"\x06rights\x18\x03 \x01(\v2\x13.millrace.v1.RightsR\x06rights\x12\x1e\n" +
 	"\n" +
 	"subscriber\x18\x04 \x01(\tR\n" +
-	"subscriber\"\x96\x02\n" +
+	"subscriber\"\xc3\x02\n" +
 	"\x0eExtentsRequest\x12\x16\n" +
 	"\x06volume\x18\x01 \x01(\x04R\x06volume\x12\x12\n" +
 	"\x04path\x18\x02 \x01(\fR\x04path\x12\x10\n" +
@@ -1908,7 +2057,8 @@ const file_tree_proto_rawDesc = "" +
 	"\x06rights\x18\b \x01(\v2\x13.millrace.v1.RightsR\x06rights\x12!\n" +
 	"\fwith_headers\x18\t \x01(\bR\vwithHeaders\x12\x14\n" +
 	"\x05inode\x18\n" +
-	" \x01(\x04R\x05inode\"\x9b\x04\n" +
+	" \x01(\x04R\x05inode\x12+\n" +
+	"\x05draft\x18\v \x01(\v2\x15.millrace.v1.DraftRefR\x05draft\"\x9b\x04\n" +
 	"\fExtentsReply\x121\n" +
 	"\aextents\x18\x01 \x03(\v2\x17.millrace.v1.TreeExtentR\aextents\x12\x10\n" +
 	"\x03end\x18\x02 \x01(\x03R\x03end\x12=\n" +
@@ -1929,7 +2079,15 @@ const file_tree_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01\"=\n" +
 	"\x0fStatFileRequest\x12\x16\n" +
 	"\x06volume\x18\x01 \x01(\x04R\x06volume\x12\x12\n" +
-	"\x04path\x18\x02 \x01(\fR\x04path2\xca\x04\n" +
+	"\x04path\x18\x02 \x01(\fR\x04path\"7\n" +
+	"\x10StepDraftRequest\x12#\n" +
+	"\x02op\x18\x01 \x01(\v2\x13.millrace.v1.TreeOpR\x02op\"\xc8\x01\n" +
+	"\x0eStepDraftReply\x12\x18\n" +
+	"\aexpired\x18\x01 \x01(\bR\aexpired\x12\x18\n" +
+	"\arewrite\x18\x02 \x03(\x04R\arewrite\x124\n" +
+	"\tsavepoint\x18\x03 \x01(\v2\x16.millrace.v1.SavepointR\tsavepoint\x12.\n" +
+	"\x06ranges\x18\x04 \x03(\v2\x16.millrace.v1.ByteRangeR\x06ranges\x12\x1c\n" +
+	"\tcommitted\x18\x05 \x01(\bR\tcommitted2\xca\x04\n" +
 	"\vTreeService\x12F\n" +
 	"\x06Lookup\x12\x1e.millrace.v1.TreeLookupRequest\x1a\x1c.millrace.v1.TreeLookupReply\x12I\n" +
 	"\aReadDir\x12\x1f.millrace.v1.TreeReadDirRequest\x1a\x1d.millrace.v1.TreeReadDirReply\x12K\n" +
@@ -1942,12 +2100,13 @@ const file_tree_proto_rawDesc = "" +
 	"\x0eSessionService\x12A\n" +
 	"\aAcquire\x12\x1b.millrace.v1.AcquireRequest\x1a\x19.millrace.v1.AcquireReply\x12;\n" +
 	"\x05Renew\x12\x19.millrace.v1.RenewRequest\x1a\x17.millrace.v1.RenewReply\x12A\n" +
-	"\aRelease\x12\x1b.millrace.v1.ReleaseRequest\x1a\x19.millrace.v1.ReleaseReply2\xbb\x02\n" +
+	"\aRelease\x12\x1b.millrace.v1.ReleaseRequest\x1a\x19.millrace.v1.ReleaseReply2\x84\x03\n" +
 	"\x0eSegmentService\x12V\n" +
 	"\x0eChangeSegments\x12\".millrace.v1.ChangeSegmentsRequest\x1a .millrace.v1.ChangeSegmentsReply\x12F\n" +
 	"\x06Commit\x12\x1e.millrace.v1.TreeCommitRequest\x1a\x1c.millrace.v1.TreeChangeReply\x12A\n" +
 	"\aExtents\x12\x1b.millrace.v1.ExtentsRequest\x1a\x19.millrace.v1.ExtentsReply\x12F\n" +
-	"\bStatFile\x12\x1c.millrace.v1.StatFileRequest\x1a\x1c.millrace.v1.TreeLookupReplyB\x0eZ\fmillrace/apib\x06proto3"
+	"\bStatFile\x12\x1c.millrace.v1.StatFileRequest\x1a\x1c.millrace.v1.TreeLookupReply\x12G\n" +
+	"\tStepDraft\x12\x1d.millrace.v1.StepDraftRequest\x1a\x1b.millrace.v1.StepDraftReplyB\x0eZ\fmillrace/apib\x06proto3"
 
 var (
 	file_tree_proto_rawDescOnce sync.Once
@@ -1961,7 +2120,7 @@ func file_tree_proto_rawDescGZIP() []byte {
 	return file_tree_proto_rawDescData
 }
 
-var file_tree_proto_msgTypes = make([]protoimpl.MessageInfo, 31)
+var file_tree_proto_msgTypes = make([]protoimpl.MessageInfo, 33)
 var file_tree_proto_goTypes = []any{
 	(*TreeLookupRequest)(nil),     // 0: millrace.v1.TreeLookupRequest
 	(*TreeLookupReply)(nil),       // 1: millrace.v1.TreeLookupReply
@@ -1992,73 +2151,84 @@ var file_tree_proto_goTypes = []any{
 	(*ExtentsRequest)(nil),        // 26: millrace.v1.ExtentsRequest
 	(*ExtentsReply)(nil),          // 27: millrace.v1.ExtentsReply
 	(*StatFileRequest)(nil),       // 28: millrace.v1.StatFileRequest
-	nil,                           // 29: millrace.v1.ExtentsReply.PlacesEntry
-	nil,                           // 30: millrace.v1.ExtentsReply.HeadersEntry
-	(*Entry)(nil),                 // 31: millrace.v1.Entry
-	(*Xattr)(nil),                 // 32: millrace.v1.Xattr
-	(*DiskReport)(nil),            // 33: millrace.v1.DiskReport
-	(*TreeOp)(nil),                // 34: millrace.v1.TreeOp
-	(*SegmentPlaces)(nil),         // 35: millrace.v1.SegmentPlaces
-	(*Rights)(nil),                // 36: millrace.v1.Rights
-	(*TreeExtent)(nil),            // 37: millrace.v1.TreeExtent
-	(*StoredObject)(nil),          // 38: millrace.v1.StoredObject
+	(*StepDraftRequest)(nil),      // 29: millrace.v1.StepDraftRequest
+	(*StepDraftReply)(nil),        // 30: millrace.v1.StepDraftReply
+	nil,                           // 31: millrace.v1.ExtentsReply.PlacesEntry
+	nil,                           // 32: millrace.v1.ExtentsReply.HeadersEntry
+	(*Entry)(nil),                 // 33: millrace.v1.Entry
+	(*Xattr)(nil),                 // 34: millrace.v1.Xattr
+	(*DiskReport)(nil),            // 35: millrace.v1.DiskReport
+	(*TreeOp)(nil),                // 36: millrace.v1.TreeOp
+	(*SegmentPlaces)(nil),         // 37: millrace.v1.SegmentPlaces
+	(*Rights)(nil),                // 38: millrace.v1.Rights
+	(*DraftRef)(nil),              // 39: millrace.v1.DraftRef
+	(*TreeExtent)(nil),            // 40: millrace.v1.TreeExtent
+	(*StoredObject)(nil),          // 41: millrace.v1.StoredObject
+	(*Savepoint)(nil),             // 42: millrace.v1.Savepoint
+	(*ByteRange)(nil),             // 43: millrace.v1.ByteRange
 }
 var file_tree_proto_depIdxs = []int32{
-	31, // 0: millrace.v1.TreeLookupReply.entry:type_name -> millrace.v1.Entry
-	31, // 1: millrace.v1.TreeReadDirReply.entries:type_name -> millrace.v1.Entry
-	32, // 2: millrace.v1.TreeXattrsReply.xattrs:type_name -> millrace.v1.Xattr
-	31, // 3: millrace.v1.TreeChangeReply.entry:type_name -> millrace.v1.Entry
+	33, // 0: millrace.v1.TreeLookupReply.entry:type_name -> millrace.v1.Entry
+	33, // 1: millrace.v1.TreeReadDirReply.entries:type_name -> millrace.v1.Entry
+	34, // 2: millrace.v1.TreeXattrsReply.xattrs:type_name -> millrace.v1.Xattr
+	33, // 3: millrace.v1.TreeChangeReply.entry:type_name -> millrace.v1.Entry
 	6,  // 4: millrace.v1.TreeChangeReply.copy_up:type_name -> millrace.v1.CopyUp
 	26, // 5: millrace.v1.CopyUp.version:type_name -> millrace.v1.ExtentsRequest
 	13, // 6: millrace.v1.ListKeptReply.kept:type_name -> millrace.v1.KeptVersion
-	31, // 7: millrace.v1.KeptVersion.entry:type_name -> millrace.v1.Entry
-	33, // 8: millrace.v1.RenewRequest.disk:type_name -> millrace.v1.DiskReport
+	33, // 7: millrace.v1.KeptVersion.entry:type_name -> millrace.v1.Entry
+	35, // 8: millrace.v1.RenewRequest.disk:type_name -> millrace.v1.DiskReport
 	20, // 9: millrace.v1.RenewReply.truncations:type_name -> millrace.v1.PendingTruncation
-	34, // 10: millrace.v1.ChangeSegmentsRequest.op:type_name -> millrace.v1.TreeOp
-	35, // 11: millrace.v1.ChangeSegmentsReply.allocated:type_name -> millrace.v1.SegmentPlaces
-	34, // 12: millrace.v1.TreeCommitRequest.op:type_name -> millrace.v1.TreeOp
-	36, // 13: millrace.v1.TreeCommitRequest.rights:type_name -> millrace.v1.Rights
-	36, // 14: millrace.v1.ExtentsRequest.rights:type_name -> millrace.v1.Rights
-	37, // 15: millrace.v1.ExtentsReply.extents:type_name -> millrace.v1.TreeExtent
-	29, // 16: millrace.v1.ExtentsReply.places:type_name -> millrace.v1.ExtentsReply.PlacesEntry
-	30, // 17: millrace.v1.ExtentsReply.headers:type_name -> millrace.v1.ExtentsReply.HeadersEntry
-	38, // 18: millrace.v1.ExtentsReply.object:type_name -> millrace.v1.StoredObject
-	35, // 19: millrace.v1.ExtentsReply.PlacesEntry.value:type_name -> millrace.v1.SegmentPlaces
-	0,  // 20: millrace.v1.TreeService.Lookup:input_type -> millrace.v1.TreeLookupRequest
-	2,  // 21: millrace.v1.TreeService.ReadDir:input_type -> millrace.v1.TreeReadDirRequest
-	0,  // 22: millrace.v1.TreeService.InodeXattrs:input_type -> millrace.v1.TreeLookupRequest
-	34, // 23: millrace.v1.TreeService.Change:input_type -> millrace.v1.TreeOp
-	7,  // 24: millrace.v1.TreeService.FindNext:input_type -> millrace.v1.FindNextRequest
-	9,  // 25: millrace.v1.TreeService.Space:input_type -> millrace.v1.TreeSpaceRequest
-	11, // 26: millrace.v1.TreeService.ListKept:input_type -> millrace.v1.ListKeptRequest
-	14, // 27: millrace.v1.TreeService.DiscardKept:input_type -> millrace.v1.DiscardKeptRequest
-	16, // 28: millrace.v1.SessionService.Acquire:input_type -> millrace.v1.AcquireRequest
-	18, // 29: millrace.v1.SessionService.Renew:input_type -> millrace.v1.RenewRequest
-	21, // 30: millrace.v1.SessionService.Release:input_type -> millrace.v1.ReleaseRequest
-	23, // 31: millrace.v1.SegmentService.ChangeSegments:input_type -> millrace.v1.ChangeSegmentsRequest
-	25, // 32: millrace.v1.SegmentService.Commit:input_type -> millrace.v1.TreeCommitRequest
-	26, // 33: millrace.v1.SegmentService.Extents:input_type -> millrace.v1.ExtentsRequest
-	28, // 34: millrace.v1.SegmentService.StatFile:input_type -> millrace.v1.StatFileRequest
-	1,  // 35: millrace.v1.TreeService.Lookup:output_type -> millrace.v1.TreeLookupReply
-	3,  // 36: millrace.v1.TreeService.ReadDir:output_type -> millrace.v1.TreeReadDirReply
-	4,  // 37: millrace.v1.TreeService.InodeXattrs:output_type -> millrace.v1.TreeXattrsReply
-	5,  // 38: millrace.v1.TreeService.Change:output_type -> millrace.v1.TreeChangeReply
-	8,  // 39: millrace.v1.TreeService.FindNext:output_type -> millrace.v1.FindNextReply
-	10, // 40: millrace.v1.TreeService.Space:output_type -> millrace.v1.TreeSpaceReply
-	12, // 41: millrace.v1.TreeService.ListKept:output_type -> millrace.v1.ListKeptReply
-	15, // 42: millrace.v1.TreeService.DiscardKept:output_type -> millrace.v1.DiscardKeptReply
-	17, // 43: millrace.v1.SessionService.Acquire:output_type -> millrace.v1.AcquireReply
-	19, // 44: millrace.v1.SessionService.Renew:output_type -> millrace.v1.RenewReply
-	22, // 45: millrace.v1.SessionService.Release:output_type -> millrace.v1.ReleaseReply
-	24, // 46: millrace.v1.SegmentService.ChangeSegments:output_type -> millrace.v1.ChangeSegmentsReply
-	5,  // 47: millrace.v1.SegmentService.Commit:output_type -> millrace.v1.TreeChangeReply
-	27, // 48: millrace.v1.SegmentService.Extents:output_type -> millrace.v1.ExtentsReply
-	1,  // 49: millrace.v1.SegmentService.StatFile:output_type -> millrace.v1.TreeLookupReply
-	35, // [35:50] is the sub-list for method output_type
-	20, // [20:35] is the sub-list for method input_type
-	20, // [20:20] is the sub-list for extension type_name
-	20, // [20:20] is the sub-list for extension extendee
-	0,  // [0:20] is the sub-list for field type_name
+	36, // 10: millrace.v1.ChangeSegmentsRequest.op:type_name -> millrace.v1.TreeOp
+	37, // 11: millrace.v1.ChangeSegmentsReply.allocated:type_name -> millrace.v1.SegmentPlaces
+	36, // 12: millrace.v1.TreeCommitRequest.op:type_name -> millrace.v1.TreeOp
+	38, // 13: millrace.v1.TreeCommitRequest.rights:type_name -> millrace.v1.Rights
+	38, // 14: millrace.v1.ExtentsRequest.rights:type_name -> millrace.v1.Rights
+	39, // 15: millrace.v1.ExtentsRequest.draft:type_name -> millrace.v1.DraftRef
+	40, // 16: millrace.v1.ExtentsReply.extents:type_name -> millrace.v1.TreeExtent
+	31, // 17: millrace.v1.ExtentsReply.places:type_name -> millrace.v1.ExtentsReply.PlacesEntry
+	32, // 18: millrace.v1.ExtentsReply.headers:type_name -> millrace.v1.ExtentsReply.HeadersEntry
+	41, // 19: millrace.v1.ExtentsReply.object:type_name -> millrace.v1.StoredObject
+	36, // 20: millrace.v1.StepDraftRequest.op:type_name -> millrace.v1.TreeOp
+	42, // 21: millrace.v1.StepDraftReply.savepoint:type_name -> millrace.v1.Savepoint
+	43, // 22: millrace.v1.StepDraftReply.ranges:type_name -> millrace.v1.ByteRange
+	37, // 23: millrace.v1.ExtentsReply.PlacesEntry.value:type_name -> millrace.v1.SegmentPlaces
+	0,  // 24: millrace.v1.TreeService.Lookup:input_type -> millrace.v1.TreeLookupRequest
+	2,  // 25: millrace.v1.TreeService.ReadDir:input_type -> millrace.v1.TreeReadDirRequest
+	0,  // 26: millrace.v1.TreeService.InodeXattrs:input_type -> millrace.v1.TreeLookupRequest
+	36, // 27: millrace.v1.TreeService.Change:input_type -> millrace.v1.TreeOp
+	7,  // 28: millrace.v1.TreeService.FindNext:input_type -> millrace.v1.FindNextRequest
+	9,  // 29: millrace.v1.TreeService.Space:input_type -> millrace.v1.TreeSpaceRequest
+	11, // 30: millrace.v1.TreeService.ListKept:input_type -> millrace.v1.ListKeptRequest
+	14, // 31: millrace.v1.TreeService.DiscardKept:input_type -> millrace.v1.DiscardKeptRequest
+	16, // 32: millrace.v1.SessionService.Acquire:input_type -> millrace.v1.AcquireRequest
+	18, // 33: millrace.v1.SessionService.Renew:input_type -> millrace.v1.RenewRequest
+	21, // 34: millrace.v1.SessionService.Release:input_type -> millrace.v1.ReleaseRequest
+	23, // 35: millrace.v1.SegmentService.ChangeSegments:input_type -> millrace.v1.ChangeSegmentsRequest
+	25, // 36: millrace.v1.SegmentService.Commit:input_type -> millrace.v1.TreeCommitRequest
+	26, // 37: millrace.v1.SegmentService.Extents:input_type -> millrace.v1.ExtentsRequest
+	28, // 38: millrace.v1.SegmentService.StatFile:input_type -> millrace.v1.StatFileRequest
+	29, // 39: millrace.v1.SegmentService.StepDraft:input_type -> millrace.v1.StepDraftRequest
+	1,  // 40: millrace.v1.TreeService.Lookup:output_type -> millrace.v1.TreeLookupReply
+	3,  // 41: millrace.v1.TreeService.ReadDir:output_type -> millrace.v1.TreeReadDirReply
+	4,  // 42: millrace.v1.TreeService.InodeXattrs:output_type -> millrace.v1.TreeXattrsReply
+	5,  // 43: millrace.v1.TreeService.Change:output_type -> millrace.v1.TreeChangeReply
+	8,  // 44: millrace.v1.TreeService.FindNext:output_type -> millrace.v1.FindNextReply
+	10, // 45: millrace.v1.TreeService.Space:output_type -> millrace.v1.TreeSpaceReply
+	12, // 46: millrace.v1.TreeService.ListKept:output_type -> millrace.v1.ListKeptReply
+	15, // 47: millrace.v1.TreeService.DiscardKept:output_type -> millrace.v1.DiscardKeptReply
+	17, // 48: millrace.v1.SessionService.Acquire:output_type -> millrace.v1.AcquireReply
+	19, // 49: millrace.v1.SessionService.Renew:output_type -> millrace.v1.RenewReply
+	22, // 50: millrace.v1.SessionService.Release:output_type -> millrace.v1.ReleaseReply
+	24, // 51: millrace.v1.SegmentService.ChangeSegments:output_type -> millrace.v1.ChangeSegmentsReply
+	5,  // 52: millrace.v1.SegmentService.Commit:output_type -> millrace.v1.TreeChangeReply
+	27, // 53: millrace.v1.SegmentService.Extents:output_type -> millrace.v1.ExtentsReply
+	1,  // 54: millrace.v1.SegmentService.StatFile:output_type -> millrace.v1.TreeLookupReply
+	30, // 55: millrace.v1.SegmentService.StepDraft:output_type -> millrace.v1.StepDraftReply
+	40, // [40:56] is the sub-list for method output_type
+	24, // [24:40] is the sub-list for method input_type
+	24, // [24:24] is the sub-list for extension type_name
+	24, // [24:24] is the sub-list for extension extendee
+	0,  // [0:24] is the sub-list for field type_name
 }
 
 func init() { file_tree_proto_init() }
@@ -2076,7 +2246,7 @@ func file_tree_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_tree_proto_rawDesc), len(file_tree_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   31,
+			NumMessages:   33,
 			NumExtensions: 0,
 			NumServices:   3,
 		},

@@ -595,6 +595,7 @@ const (
 	SegmentService_Commit_FullMethodName         = "/millrace.v1.SegmentService/Commit"
 	SegmentService_Extents_FullMethodName        = "/millrace.v1.SegmentService/Extents"
 	SegmentService_StatFile_FullMethodName       = "/millrace.v1.SegmentService/StatFile"
+	SegmentService_StepDraft_FullMethodName      = "/millrace.v1.SegmentService/StepDraft"
 )
 
 // SegmentServiceClient is the client API for SegmentService service.
@@ -611,6 +612,8 @@ type SegmentServiceClient interface {
 	Extents(ctx context.Context, in *ExtentsRequest, opts ...grpc.CallOption) (*ExtentsReply, error)
 	// StatFile describes a path below a native under-store.
 	StatFile(ctx context.Context, in *StatFileRequest, opts ...grpc.CallOption) (*TreeLookupReply, error)
+	// StepDraft applies a TreeOp with a draft_step.
+	StepDraft(ctx context.Context, in *StepDraftRequest, opts ...grpc.CallOption) (*StepDraftReply, error)
 }
 
 type segmentServiceClient struct {
@@ -661,6 +664,16 @@ func (c *segmentServiceClient) StatFile(ctx context.Context, in *StatFileRequest
 	return out, nil
 }
 
+func (c *segmentServiceClient) StepDraft(ctx context.Context, in *StepDraftRequest, opts ...grpc.CallOption) (*StepDraftReply, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(StepDraftReply)
+	err := c.cc.Invoke(ctx, SegmentService_StepDraft_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // SegmentServiceServer is the server API for SegmentService service.
 // All implementations must embed UnimplementedSegmentServiceServer
 // for forward compatibility.
@@ -675,6 +688,8 @@ type SegmentServiceServer interface {
 	Extents(context.Context, *ExtentsRequest) (*ExtentsReply, error)
 	// StatFile describes a path below a native under-store.
 	StatFile(context.Context, *StatFileRequest) (*TreeLookupReply, error)
+	// StepDraft applies a TreeOp with a draft_step.
+	StepDraft(context.Context, *StepDraftRequest) (*StepDraftReply, error)
 	mustEmbedUnimplementedSegmentServiceServer()
 }
 
@@ -696,6 +711,9 @@ func (UnimplementedSegmentServiceServer) Extents(context.Context, *ExtentsReques
 }
 func (UnimplementedSegmentServiceServer) StatFile(context.Context, *StatFileRequest) (*TreeLookupReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method StatFile not implemented")
+}
+func (UnimplementedSegmentServiceServer) StepDraft(context.Context, *StepDraftRequest) (*StepDraftReply, error) {
+	return nil, status.Error(codes.Unimplemented, "method StepDraft not implemented")
 }
 func (UnimplementedSegmentServiceServer) mustEmbedUnimplementedSegmentServiceServer() {}
 func (UnimplementedSegmentServiceServer) testEmbeddedByValue()                        {}
@@ -790,6 +808,24 @@ func _SegmentService_StatFile_Handler(srv interface{}, ctx context.Context, dec 
 	return interceptor(ctx, in, info, handler)
 }
 
+func _SegmentService_StepDraft_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(StepDraftRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(SegmentServiceServer).StepDraft(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: SegmentService_StepDraft_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(SegmentServiceServer).StepDraft(ctx, req.(*StepDraftRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // SegmentService_ServiceDesc is the grpc.ServiceDesc for SegmentService service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -812,6 +848,10 @@ var SegmentService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "StatFile",
 			Handler:    _SegmentService_StatFile_Handler,
+		},
+		{
+			MethodName: "StepDraft",
+			Handler:    _SegmentService_StepDraft_Handler,
 		},
 	},
 	Streams:  []grpc.StreamDesc{},

@@ -272,6 +272,65 @@ func (TreeKeyStep_Kind) EnumDescriptor() ([]byte, []int) {
 	return file_treestate_proto_rawDescGZIP(), []int{40, 0}
 }
 
+// Kind says how.
+type TreeDraftStep_Kind int32
+
+const (
+	TreeDraftStep_KIND_UNSPECIFIED TreeDraftStep_Kind = 0
+	TreeDraftStep_KIND_SAVE        TreeDraftStep_Kind = 1 // punches the holes, and then enters the extents
+	TreeDraftStep_KIND_RESUME      TreeDraftStep_Kind = 2
+	TreeDraftStep_KIND_SPILL       TreeDraftStep_Kind = 3 // punches the holes
+	TreeDraftStep_KIND_TOUCH       TreeDraftStep_Kind = 4
+	TreeDraftStep_KIND_DISCARD     TreeDraftStep_Kind = 5
+)
+
+// Enum value maps for TreeDraftStep_Kind.
+var (
+	TreeDraftStep_Kind_name = map[int32]string{
+		0: "KIND_UNSPECIFIED",
+		1: "KIND_SAVE",
+		2: "KIND_RESUME",
+		3: "KIND_SPILL",
+		4: "KIND_TOUCH",
+		5: "KIND_DISCARD",
+	}
+	TreeDraftStep_Kind_value = map[string]int32{
+		"KIND_UNSPECIFIED": 0,
+		"KIND_SAVE":        1,
+		"KIND_RESUME":      2,
+		"KIND_SPILL":       3,
+		"KIND_TOUCH":       4,
+		"KIND_DISCARD":     5,
+	}
+)
+
+func (x TreeDraftStep_Kind) Enum() *TreeDraftStep_Kind {
+	p := new(TreeDraftStep_Kind)
+	*p = x
+	return p
+}
+
+func (x TreeDraftStep_Kind) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (TreeDraftStep_Kind) Descriptor() protoreflect.EnumDescriptor {
+	return file_treestate_proto_enumTypes[4].Descriptor()
+}
+
+func (TreeDraftStep_Kind) Type() protoreflect.EnumType {
+	return &file_treestate_proto_enumTypes[4]
+}
+
+func (x TreeDraftStep_Kind) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use TreeDraftStep_Kind.Descriptor instead.
+func (TreeDraftStep_Kind) EnumDescriptor() ([]byte, []int) {
+	return file_treestate_proto_rawDescGZIP(), []int{52, 0}
+}
+
 // TreeOp is one change of the trees, and one entry of the Raft log.
 type TreeOp struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
@@ -308,6 +367,7 @@ type TreeOp struct {
 	//	*TreeOp_Encode
 	//	*TreeOp_WriterStep
 	//	*TreeOp_Range
+	//	*TreeOp_DraftStep
 	Change        isTreeOp_Change `protobuf_oneof:"change"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -600,6 +660,15 @@ func (x *TreeOp) GetRange() *TreeRange {
 	return nil
 }
 
+func (x *TreeOp) GetDraftStep() *TreeDraftStep {
+	if x != nil {
+		if x, ok := x.Change.(*TreeOp_DraftStep); ok {
+			return x.DraftStep
+		}
+	}
+	return nil
+}
+
 type isTreeOp_Change interface {
 	isTreeOp_Change()
 }
@@ -684,6 +753,10 @@ type TreeOp_Range struct {
 	Range *TreeRange `protobuf:"bytes,30,opt,name=range,proto3,oneof"`
 }
 
+type TreeOp_DraftStep struct {
+	DraftStep *TreeDraftStep `protobuf:"bytes,31,opt,name=draft_step,json=draftStep,proto3,oneof"`
+}
+
 func (*TreeOp_Make) isTreeOp_Change() {}
 
 func (*TreeOp_Link) isTreeOp_Change() {}
@@ -723,6 +796,8 @@ func (*TreeOp_Encode) isTreeOp_Change() {}
 func (*TreeOp_WriterStep) isTreeOp_Change() {}
 
 func (*TreeOp_Range) isTreeOp_Change() {}
+
+func (*TreeOp_DraftStep) isTreeOp_Change() {}
 
 // Stamp numbers a change within its session, so that a repeated one is applied once.
 type Stamp struct {
@@ -1297,6 +1372,8 @@ type TreeCommit struct {
 	Upload      *ClientUpload          `protobuf:"bytes,17,opt,name=upload,proto3" json:"upload,omitempty"`                                                                             // of a native file that is replaced; needs the feature upload-etags
 	Edit        bool                   `protobuf:"varint,18,opt,name=edit,proto3" json:"edit,omitempty"`                                                                                // its writer has not made all of base_tag, or has changed what it had synced
 	Hole        *ByteRange             `protobuf:"bytes,24,opt,name=hole,proto3" json:"hole,omitempty"`                                                                                 // is punched after the cut. Only a TreeRange makes such a commit
+	// The commit is made once. An extent of segment 0 stands for the bytes that the savepoint has at the offset skip.
+	Ref *DraftRef `protobuf:"bytes,25,opt,name=ref,proto3" json:"ref,omitempty"`
 	// These need the feature pending-truncations.
 	Unclosed   bool        `protobuf:"varint,19,opt,name=unclosed,proto3" json:"unclosed,omitempty"`              // as in TreeInode
 	Log        bool        `protobuf:"varint,23,opt,name=log,proto3" json:"log,omitempty"`                        // likewise
@@ -1452,6 +1529,13 @@ func (x *TreeCommit) GetEdit() bool {
 func (x *TreeCommit) GetHole() *ByteRange {
 	if x != nil {
 		return x.Hole
+	}
+	return nil
+}
+
+func (x *TreeCommit) GetRef() *DraftRef {
+	if x != nil {
+		return x.Ref
 	}
 	return nil
 }
@@ -2105,6 +2189,7 @@ type TreeMove struct {
 	Content       uint64                 `protobuf:"varint,1,opt,name=content,proto3" json:"content,omitempty"`
 	From          uint64                 `protobuf:"varint,2,opt,name=from,proto3" json:"from,omitempty"` // the segment
 	To            *TreeExtent            `protobuf:"bytes,3,opt,name=to,proto3" json:"to,omitempty"`
+	Was           *TreeExtent            `protobuf:"bytes,4,opt,name=was,proto3" json:"was,omitempty"` // what was copied; earlier releases do not say
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2156,6 +2241,13 @@ func (x *TreeMove) GetFrom() uint64 {
 func (x *TreeMove) GetTo() *TreeExtent {
 	if x != nil {
 		return x.To
+	}
+	return nil
+}
+
+func (x *TreeMove) GetWas() *TreeExtent {
+	if x != nil {
+		return x.Was
 	}
 	return nil
 }
@@ -2489,6 +2581,7 @@ type TreePurge struct {
 	Removals        []uint64               `protobuf:"varint,1,rep,packed,name=removals,proto3" json:"removals,omitempty"`
 	BackupsBeforeNs int64                  `protobuf:"fixed64,2,opt,name=backups_before_ns,json=backupsBeforeNs,proto3" json:"backups_before_ns,omitempty"` // replicas that are kept for older backups get their tombstones
 	Kept            uint64                 `protobuf:"varint,3,opt,name=kept,proto3" json:"kept,omitempty"`                                                 // the ID of a TreeKept that is discarded
+	Slots           []string               `protobuf:"bytes,4,rep,name=slots,proto3" json:"slots,omitempty"`                                                // their TreeDraft is forgotten if it has expired
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -2542,6 +2635,13 @@ func (x *TreePurge) GetKept() uint64 {
 		return x.Kept
 	}
 	return 0
+}
+
+func (x *TreePurge) GetSlots() []string {
+	if x != nil {
+		return x.Slots
+	}
+	return nil
 }
 
 // TreeLock is all that one holder in a session has locked of one file. As an operation it replaces
@@ -5640,12 +5740,266 @@ func (x *TreeNode) GetOrigin() *StoredObject {
 	return nil
 }
 
+// TreeDraft is the last draft of a slot.
+type TreeDraft struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Volume        uint64                 `protobuf:"varint,1,opt,name=volume,proto3" json:"volume,omitempty"`
+	Sequence      uint64                 `protobuf:"varint,2,opt,name=sequence,proto3" json:"sequence,omitempty"` // as in DraftRef
+	Attempt       uint64                 `protobuf:"varint,3,opt,name=attempt,proto3" json:"attempt,omitempty"`   // likewise
+	TouchedNs     int64                  `protobuf:"fixed64,4,opt,name=touched_ns,json=touchedNs,proto3" json:"touched_ns,omitempty"`
+	Content       uint64                 `protobuf:"varint,5,opt,name=content,proto3" json:"content,omitempty"` // has the extents of its savepoint, and no TreeContent; 0: there is none
+	Savepoint     *Savepoint             `protobuf:"bytes,6,opt,name=savepoint,proto3" json:"savepoint,omitempty"`
+	Spilled       bool                   `protobuf:"varint,7,opt,name=spilled,proto3" json:"spilled,omitempty"` // some bytes have left for an upload of its primary, so no other can resume it
+	Ended         bool                   `protobuf:"varint,8,opt,name=ended,proto3" json:"ended,omitempty"`
+	Result        *TreeResult            `protobuf:"bytes,9,opt,name=result,proto3" json:"result,omitempty"` // of its commit
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TreeDraft) Reset() {
+	*x = TreeDraft{}
+	mi := &file_treestate_proto_msgTypes[50]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TreeDraft) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TreeDraft) ProtoMessage() {}
+
+func (x *TreeDraft) ProtoReflect() protoreflect.Message {
+	mi := &file_treestate_proto_msgTypes[50]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TreeDraft.ProtoReflect.Descriptor instead.
+func (*TreeDraft) Descriptor() ([]byte, []int) {
+	return file_treestate_proto_rawDescGZIP(), []int{50}
+}
+
+func (x *TreeDraft) GetVolume() uint64 {
+	if x != nil {
+		return x.Volume
+	}
+	return 0
+}
+
+func (x *TreeDraft) GetSequence() uint64 {
+	if x != nil {
+		return x.Sequence
+	}
+	return 0
+}
+
+func (x *TreeDraft) GetAttempt() uint64 {
+	if x != nil {
+		return x.Attempt
+	}
+	return 0
+}
+
+func (x *TreeDraft) GetTouchedNs() int64 {
+	if x != nil {
+		return x.TouchedNs
+	}
+	return 0
+}
+
+func (x *TreeDraft) GetContent() uint64 {
+	if x != nil {
+		return x.Content
+	}
+	return 0
+}
+
+func (x *TreeDraft) GetSavepoint() *Savepoint {
+	if x != nil {
+		return x.Savepoint
+	}
+	return nil
+}
+
+func (x *TreeDraft) GetSpilled() bool {
+	if x != nil {
+		return x.Spilled
+	}
+	return false
+}
+
+func (x *TreeDraft) GetEnded() bool {
+	if x != nil {
+		return x.Ended
+	}
+	return false
+}
+
+func (x *TreeDraft) GetResult() *TreeResult {
+	if x != nil {
+		return x.Result
+	}
+	return nil
+}
+
+// Savepoint is a draft after one of its changes, but for the extents.
+type Savepoint struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Number        uint64                 `protobuf:"varint,1,opt,name=number,proto3" json:"number,omitempty"` // of that change
+	Reach         int64                  `protobuf:"varint,2,opt,name=reach,proto3" json:"reach,omitempty"`   // the size that the file gets at least
+	Cut           *int64                 `protobuf:"varint,3,opt,name=cut,proto3,oneof" json:"cut,omitempty"` // as in TreeCommit
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Savepoint) Reset() {
+	*x = Savepoint{}
+	mi := &file_treestate_proto_msgTypes[51]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Savepoint) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Savepoint) ProtoMessage() {}
+
+func (x *Savepoint) ProtoReflect() protoreflect.Message {
+	mi := &file_treestate_proto_msgTypes[51]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Savepoint.ProtoReflect.Descriptor instead.
+func (*Savepoint) Descriptor() ([]byte, []int) {
+	return file_treestate_proto_rawDescGZIP(), []int{51}
+}
+
+func (x *Savepoint) GetNumber() uint64 {
+	if x != nil {
+		return x.Number
+	}
+	return 0
+}
+
+func (x *Savepoint) GetReach() int64 {
+	if x != nil {
+		return x.Reach
+	}
+	return 0
+}
+
+func (x *Savepoint) GetCut() int64 {
+	if x != nil && x.Cut != nil {
+		return *x.Cut
+	}
+	return 0
+}
+
+// TreeDraftStep changes a TreeDraft. Each may be repeated.
+type TreeDraftStep struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Kind          TreeDraftStep_Kind     `protobuf:"varint,1,opt,name=kind,proto3,enum=millrace.v1.TreeDraftStep_Kind" json:"kind,omitempty"`
+	Ref           *DraftRef              `protobuf:"bytes,2,opt,name=ref,proto3" json:"ref,omitempty"`
+	Savepoint     *Savepoint             `protobuf:"bytes,3,opt,name=savepoint,proto3" json:"savepoint,omitempty"`
+	Holes         []*ByteRange           `protobuf:"bytes,4,rep,name=holes,proto3" json:"holes,omitempty"`
+	Extents       []*TreeExtent          `protobuf:"bytes,5,rep,name=extents,proto3" json:"extents,omitempty"`
+	Synced        []*TreeSynced          `protobuf:"bytes,6,rep,name=synced,proto3" json:"synced,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TreeDraftStep) Reset() {
+	*x = TreeDraftStep{}
+	mi := &file_treestate_proto_msgTypes[52]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TreeDraftStep) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TreeDraftStep) ProtoMessage() {}
+
+func (x *TreeDraftStep) ProtoReflect() protoreflect.Message {
+	mi := &file_treestate_proto_msgTypes[52]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TreeDraftStep.ProtoReflect.Descriptor instead.
+func (*TreeDraftStep) Descriptor() ([]byte, []int) {
+	return file_treestate_proto_rawDescGZIP(), []int{52}
+}
+
+func (x *TreeDraftStep) GetKind() TreeDraftStep_Kind {
+	if x != nil {
+		return x.Kind
+	}
+	return TreeDraftStep_KIND_UNSPECIFIED
+}
+
+func (x *TreeDraftStep) GetRef() *DraftRef {
+	if x != nil {
+		return x.Ref
+	}
+	return nil
+}
+
+func (x *TreeDraftStep) GetSavepoint() *Savepoint {
+	if x != nil {
+		return x.Savepoint
+	}
+	return nil
+}
+
+func (x *TreeDraftStep) GetHoles() []*ByteRange {
+	if x != nil {
+		return x.Holes
+	}
+	return nil
+}
+
+func (x *TreeDraftStep) GetExtents() []*TreeExtent {
+	if x != nil {
+		return x.Extents
+	}
+	return nil
+}
+
+func (x *TreeDraftStep) GetSynced() []*TreeSynced {
+	if x != nil {
+		return x.Synced
+	}
+	return nil
+}
+
 var File_treestate_proto protoreflect.FileDescriptor
 
 const file_treestate_proto_rawDesc = "" +
 	"\n" +
-	"\x0ftreestate.proto\x12\vmillrace.v1\x1a\fcommon.proto\"\xd9\n" +
-	"\n" +
+	"\x0ftreestate.proto\x12\vmillrace.v1\x1a\fcommon.proto\"\x96\v\n" +
 	"\x06TreeOp\x12\x16\n" +
 	"\x06volume\x18\x01 \x01(\x04R\x06volume\x12(\n" +
 	"\x05stamp\x18\x02 \x01(\v2\x12.millrace.v1.StampR\x05stamp\x12\x14\n" +
@@ -5683,7 +6037,9 @@ const file_treestate_proto_rawDesc = "" +
 	"\x06encode\x18\x1b \x01(\v2\x17.millrace.v1.TreeEncodeH\x00R\x06encode\x12>\n" +
 	"\vwriter_step\x18\x1d \x01(\v2\x1b.millrace.v1.TreeWriterStepH\x00R\n" +
 	"writerStep\x12.\n" +
-	"\x05range\x18\x1e \x01(\v2\x16.millrace.v1.TreeRangeH\x00R\x05rangeB\b\n" +
+	"\x05range\x18\x1e \x01(\v2\x16.millrace.v1.TreeRangeH\x00R\x05range\x12;\n" +
+	"\n" +
+	"draft_step\x18\x1f \x01(\v2\x1a.millrace.v1.TreeDraftStepH\x00R\tdraftStepB\b\n" +
 	"\x06change\"O\n" +
 	"\x05Stamp\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x16\n" +
@@ -5733,7 +6089,7 @@ const file_treestate_proto_rawDesc = "" +
 	"\x0exattrs_missing\x18\x04 \x01(\bR\rxattrsMissing\x12%\n" +
 	"\x0exattrs_present\x18\x05 \x01(\bR\rxattrsPresent\x12%\n" +
 	"\x02at\x18\x06 \x01(\v2\x15.millrace.v1.TreeNameR\x02at\x12\x16\n" +
-	"\x06closed\x18\a \x01(\bR\x06closed\"\x99\a\n" +
+	"\x06closed\x18\a \x01(\bR\x06closed\"\xc2\a\n" +
 	"\n" +
 	"TreeCommit\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12%\n" +
@@ -5753,7 +6109,8 @@ const file_treestate_proto_rawDesc = "" +
 	"\x06synced\x18\r \x03(\v2\x17.millrace.v1.TreeSyncedR\x06synced\x121\n" +
 	"\x06upload\x18\x11 \x01(\v2\x19.millrace.v1.ClientUploadR\x06upload\x12\x12\n" +
 	"\x04edit\x18\x12 \x01(\bR\x04edit\x12*\n" +
-	"\x04hole\x18\x18 \x01(\v2\x16.millrace.v1.ByteRangeR\x04hole\x12\x1a\n" +
+	"\x04hole\x18\x18 \x01(\v2\x16.millrace.v1.ByteRangeR\x04hole\x12'\n" +
+	"\x03ref\x18\x19 \x01(\v2\x15.millrace.v1.DraftRefR\x03ref\x12\x1a\n" +
 	"\bunclosed\x18\x13 \x01(\bR\bunclosed\x12\x10\n" +
 	"\x03log\x18\x17 \x01(\bR\x03log\x127\n" +
 	"\n" +
@@ -5839,11 +6196,12 @@ const file_treestate_proto_rawDesc = "" +
 	"\x06closed\x18\x04 \x01(\bR\x06closed\x1a:\n" +
 	"\fLengthsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\"a\n" +
+	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\"\x8c\x01\n" +
 	"\bTreeMove\x12\x18\n" +
 	"\acontent\x18\x01 \x01(\x04R\acontent\x12\x12\n" +
 	"\x04from\x18\x02 \x01(\x04R\x04from\x12'\n" +
-	"\x02to\x18\x03 \x01(\v2\x17.millrace.v1.TreeExtentR\x02to\"\xc8\x01\n" +
+	"\x02to\x18\x03 \x01(\v2\x17.millrace.v1.TreeExtentR\x02to\x12)\n" +
+	"\x03was\x18\x04 \x01(\v2\x17.millrace.v1.TreeExtentR\x03was\"\xc8\x01\n" +
 	"\fTreeReplicas\x12\x18\n" +
 	"\asegment\x18\x01 \x01(\x04R\asegment\x12\x10\n" +
 	"\x03add\x18\x02 \x01(\tR\x03add\x124\n" +
@@ -5867,11 +6225,12 @@ const file_treestate_proto_rawDesc = "" +
 	"\acounter\x18\x02 \x01(\x04R\acounter\">\n" +
 	"\bTreeBury\x12\x16\n" +
 	"\x06worker\x18\x01 \x01(\tR\x06worker\x12\x1a\n" +
-	"\breplicas\x18\x02 \x03(\x04R\breplicas\"g\n" +
+	"\breplicas\x18\x02 \x03(\x04R\breplicas\"}\n" +
 	"\tTreePurge\x12\x1a\n" +
 	"\bremovals\x18\x01 \x03(\x04R\bremovals\x12*\n" +
 	"\x11backups_before_ns\x18\x02 \x01(\x10R\x0fbackupsBeforeNs\x12\x12\n" +
-	"\x04kept\x18\x03 \x01(\x04R\x04kept\"\x97\x02\n" +
+	"\x04kept\x18\x03 \x01(\x04R\x04kept\x12\x14\n" +
+	"\x05slots\x18\x04 \x03(\tR\x05slots\"\x97\x02\n" +
 	"\bTreeLock\x12\x16\n" +
 	"\x06holder\x18\x01 \x01(\x06R\x06holder\x12.\n" +
 	"\x06ranges\x18\x02 \x03(\v2\x16.millrace.v1.LockRangeR\x06ranges\x12\x14\n" +
@@ -6201,7 +6560,39 @@ const file_treestate_proto_rawDesc = "" +
 	"\x04name\x18\x03 \x01(\fR\x04name\x12,\n" +
 	"\x05inode\x18\x04 \x01(\v2\x16.millrace.v1.TreeInodeR\x05inode\x12*\n" +
 	"\x06xattrs\x18\x05 \x03(\v2\x12.millrace.v1.XattrR\x06xattrs\x121\n" +
-	"\x06origin\x18\x06 \x01(\v2\x19.millrace.v1.StoredObjectR\x06origin*\xa3\x01\n" +
+	"\x06origin\x18\x06 \x01(\v2\x19.millrace.v1.StoredObjectR\x06origin\"\xa9\x02\n" +
+	"\tTreeDraft\x12\x16\n" +
+	"\x06volume\x18\x01 \x01(\x04R\x06volume\x12\x1a\n" +
+	"\bsequence\x18\x02 \x01(\x04R\bsequence\x12\x18\n" +
+	"\aattempt\x18\x03 \x01(\x04R\aattempt\x12\x1d\n" +
+	"\n" +
+	"touched_ns\x18\x04 \x01(\x10R\ttouchedNs\x12\x18\n" +
+	"\acontent\x18\x05 \x01(\x04R\acontent\x124\n" +
+	"\tsavepoint\x18\x06 \x01(\v2\x16.millrace.v1.SavepointR\tsavepoint\x12\x18\n" +
+	"\aspilled\x18\a \x01(\bR\aspilled\x12\x14\n" +
+	"\x05ended\x18\b \x01(\bR\x05ended\x12/\n" +
+	"\x06result\x18\t \x01(\v2\x17.millrace.v1.TreeResultR\x06result\"X\n" +
+	"\tSavepoint\x12\x16\n" +
+	"\x06number\x18\x01 \x01(\x04R\x06number\x12\x14\n" +
+	"\x05reach\x18\x02 \x01(\x03R\x05reach\x12\x15\n" +
+	"\x03cut\x18\x03 \x01(\x03H\x00R\x03cut\x88\x01\x01B\x06\n" +
+	"\x04_cut\"\xa5\x03\n" +
+	"\rTreeDraftStep\x123\n" +
+	"\x04kind\x18\x01 \x01(\x0e2\x1f.millrace.v1.TreeDraftStep.KindR\x04kind\x12'\n" +
+	"\x03ref\x18\x02 \x01(\v2\x15.millrace.v1.DraftRefR\x03ref\x124\n" +
+	"\tsavepoint\x18\x03 \x01(\v2\x16.millrace.v1.SavepointR\tsavepoint\x12,\n" +
+	"\x05holes\x18\x04 \x03(\v2\x16.millrace.v1.ByteRangeR\x05holes\x121\n" +
+	"\aextents\x18\x05 \x03(\v2\x17.millrace.v1.TreeExtentR\aextents\x12/\n" +
+	"\x06synced\x18\x06 \x03(\v2\x17.millrace.v1.TreeSyncedR\x06synced\"n\n" +
+	"\x04Kind\x12\x14\n" +
+	"\x10KIND_UNSPECIFIED\x10\x00\x12\r\n" +
+	"\tKIND_SAVE\x10\x01\x12\x0f\n" +
+	"\vKIND_RESUME\x10\x02\x12\x0e\n" +
+	"\n" +
+	"KIND_SPILL\x10\x03\x12\x0e\n" +
+	"\n" +
+	"KIND_TOUCH\x10\x04\x12\x10\n" +
+	"\fKIND_DISCARD\x10\x05*\xa3\x01\n" +
 	"\x0eSnapshotMethod\x12\x1f\n" +
 	"\x1bSNAPSHOT_METHOD_UNSPECIFIED\x10\x00\x12\x19\n" +
 	"\x15SNAPSHOT_METHOD_SHARE\x10\x01\x12\x1c\n" +
@@ -6221,170 +6612,186 @@ func file_treestate_proto_rawDescGZIP() []byte {
 	return file_treestate_proto_rawDescData
 }
 
-var file_treestate_proto_enumTypes = make([]protoimpl.EnumInfo, 4)
-var file_treestate_proto_msgTypes = make([]protoimpl.MessageInfo, 53)
+var file_treestate_proto_enumTypes = make([]protoimpl.EnumInfo, 5)
+var file_treestate_proto_msgTypes = make([]protoimpl.MessageInfo, 56)
 var file_treestate_proto_goTypes = []any{
 	(SnapshotMethod)(0),      // 0: millrace.v1.SnapshotMethod
 	(TreeWriterStep_Kind)(0), // 1: millrace.v1.TreeWriterStep.Kind
 	(TreeRange_Kind)(0),      // 2: millrace.v1.TreeRange.Kind
 	(TreeKeyStep_Kind)(0),    // 3: millrace.v1.TreeKeyStep.Kind
-	(*TreeOp)(nil),           // 4: millrace.v1.TreeOp
-	(*Stamp)(nil),            // 5: millrace.v1.Stamp
-	(*TreeName)(nil),         // 6: millrace.v1.TreeName
-	(*TreeMake)(nil),         // 7: millrace.v1.TreeMake
-	(*TreeLink)(nil),         // 8: millrace.v1.TreeLink
-	(*TreeUnlink)(nil),       // 9: millrace.v1.TreeUnlink
-	(*TreeRename)(nil),       // 10: millrace.v1.TreeRename
-	(*TreeSetAttr)(nil),      // 11: millrace.v1.TreeSetAttr
-	(*TreeCommit)(nil),       // 12: millrace.v1.TreeCommit
-	(*TreeWriterStep)(nil),   // 13: millrace.v1.TreeWriterStep
-	(*TreeRange)(nil),        // 14: millrace.v1.TreeRange
-	(*ByteRange)(nil),        // 15: millrace.v1.ByteRange
-	(*TreeKept)(nil),         // 16: millrace.v1.TreeKept
-	(*TreeExtent)(nil),       // 17: millrace.v1.TreeExtent
-	(*TreeSegments)(nil),     // 18: millrace.v1.TreeSegments
-	(*TreeSecondaries)(nil),  // 19: millrace.v1.TreeSecondaries
-	(*TreeSynced)(nil),       // 20: millrace.v1.TreeSynced
-	(*TreeMove)(nil),         // 21: millrace.v1.TreeMove
-	(*TreeReplicas)(nil),     // 22: millrace.v1.TreeReplicas
-	(*TreeEncode)(nil),       // 23: millrace.v1.TreeEncode
-	(*SegmentEncoding)(nil),  // 24: millrace.v1.SegmentEncoding
-	(*TreeBackup)(nil),       // 25: millrace.v1.TreeBackup
-	(*TreeBury)(nil),         // 26: millrace.v1.TreeBury
-	(*TreePurge)(nil),        // 27: millrace.v1.TreePurge
-	(*TreeLock)(nil),         // 28: millrace.v1.TreeLock
-	(*LockRange)(nil),        // 29: millrace.v1.LockRange
-	(*TreeMoveLocks)(nil),    // 30: millrace.v1.TreeMoveLocks
-	(*TreeResult)(nil),       // 31: millrace.v1.TreeResult
-	(*TreeInode)(nil),        // 32: millrace.v1.TreeInode
-	(*TreeContent)(nil),      // 33: millrace.v1.TreeContent
-	(*TreeVolume)(nil),       // 34: millrace.v1.TreeVolume
-	(*TreeRounds)(nil),       // 35: millrace.v1.TreeRounds
-	(*StoredObject)(nil),     // 36: millrace.v1.StoredObject
-	(*TreeBelow)(nil),        // 37: millrace.v1.TreeBelow
-	(*TreeAdopt)(nil),        // 38: millrace.v1.TreeAdopt
-	(*TreeKey)(nil),          // 39: millrace.v1.TreeKey
-	(*TreePinned)(nil),       // 40: millrace.v1.TreePinned
-	(*TreeState)(nil),        // 41: millrace.v1.TreeState
-	(*TreeBacklog)(nil),      // 42: millrace.v1.TreeBacklog
-	(*TreeKeySteps)(nil),     // 43: millrace.v1.TreeKeySteps
-	(*TreeKeyStep)(nil),      // 44: millrace.v1.TreeKeyStep
-	(*TreeSegment)(nil),      // 45: millrace.v1.TreeSegment
-	(*TreeReplica)(nil),      // 46: millrace.v1.TreeReplica
-	(*TreeSession)(nil),      // 47: millrace.v1.TreeSession
-	(*TreeSnapshot)(nil),     // 48: millrace.v1.TreeSnapshot
-	(*SnapshotTotals)(nil),   // 49: millrace.v1.SnapshotTotals
-	(*TreeSchedule)(nil),     // 50: millrace.v1.TreeSchedule
-	(*TreeSnapshotStep)(nil), // 51: millrace.v1.TreeSnapshotStep
-	(*TreeNodes)(nil),        // 52: millrace.v1.TreeNodes
-	(*TreeNode)(nil),         // 53: millrace.v1.TreeNode
-	nil,                      // 54: millrace.v1.TreeCommit.HeadersEntry
-	nil,                      // 55: millrace.v1.TreeSynced.LengthsEntry
-	nil,                      // 56: millrace.v1.TreeContent.HeadersEntry
-	(*AttrChange)(nil),       // 57: millrace.v1.AttrChange
-	(*ClientUpload)(nil),     // 58: millrace.v1.ClientUpload
-	(*Truncation)(nil),       // 59: millrace.v1.Truncation
-	(*ClientParts)(nil),      // 60: millrace.v1.ClientParts
-	(*Xattr)(nil),            // 61: millrace.v1.Xattr
+	(TreeDraftStep_Kind)(0),  // 4: millrace.v1.TreeDraftStep.Kind
+	(*TreeOp)(nil),           // 5: millrace.v1.TreeOp
+	(*Stamp)(nil),            // 6: millrace.v1.Stamp
+	(*TreeName)(nil),         // 7: millrace.v1.TreeName
+	(*TreeMake)(nil),         // 8: millrace.v1.TreeMake
+	(*TreeLink)(nil),         // 9: millrace.v1.TreeLink
+	(*TreeUnlink)(nil),       // 10: millrace.v1.TreeUnlink
+	(*TreeRename)(nil),       // 11: millrace.v1.TreeRename
+	(*TreeSetAttr)(nil),      // 12: millrace.v1.TreeSetAttr
+	(*TreeCommit)(nil),       // 13: millrace.v1.TreeCommit
+	(*TreeWriterStep)(nil),   // 14: millrace.v1.TreeWriterStep
+	(*TreeRange)(nil),        // 15: millrace.v1.TreeRange
+	(*ByteRange)(nil),        // 16: millrace.v1.ByteRange
+	(*TreeKept)(nil),         // 17: millrace.v1.TreeKept
+	(*TreeExtent)(nil),       // 18: millrace.v1.TreeExtent
+	(*TreeSegments)(nil),     // 19: millrace.v1.TreeSegments
+	(*TreeSecondaries)(nil),  // 20: millrace.v1.TreeSecondaries
+	(*TreeSynced)(nil),       // 21: millrace.v1.TreeSynced
+	(*TreeMove)(nil),         // 22: millrace.v1.TreeMove
+	(*TreeReplicas)(nil),     // 23: millrace.v1.TreeReplicas
+	(*TreeEncode)(nil),       // 24: millrace.v1.TreeEncode
+	(*SegmentEncoding)(nil),  // 25: millrace.v1.SegmentEncoding
+	(*TreeBackup)(nil),       // 26: millrace.v1.TreeBackup
+	(*TreeBury)(nil),         // 27: millrace.v1.TreeBury
+	(*TreePurge)(nil),        // 28: millrace.v1.TreePurge
+	(*TreeLock)(nil),         // 29: millrace.v1.TreeLock
+	(*LockRange)(nil),        // 30: millrace.v1.LockRange
+	(*TreeMoveLocks)(nil),    // 31: millrace.v1.TreeMoveLocks
+	(*TreeResult)(nil),       // 32: millrace.v1.TreeResult
+	(*TreeInode)(nil),        // 33: millrace.v1.TreeInode
+	(*TreeContent)(nil),      // 34: millrace.v1.TreeContent
+	(*TreeVolume)(nil),       // 35: millrace.v1.TreeVolume
+	(*TreeRounds)(nil),       // 36: millrace.v1.TreeRounds
+	(*StoredObject)(nil),     // 37: millrace.v1.StoredObject
+	(*TreeBelow)(nil),        // 38: millrace.v1.TreeBelow
+	(*TreeAdopt)(nil),        // 39: millrace.v1.TreeAdopt
+	(*TreeKey)(nil),          // 40: millrace.v1.TreeKey
+	(*TreePinned)(nil),       // 41: millrace.v1.TreePinned
+	(*TreeState)(nil),        // 42: millrace.v1.TreeState
+	(*TreeBacklog)(nil),      // 43: millrace.v1.TreeBacklog
+	(*TreeKeySteps)(nil),     // 44: millrace.v1.TreeKeySteps
+	(*TreeKeyStep)(nil),      // 45: millrace.v1.TreeKeyStep
+	(*TreeSegment)(nil),      // 46: millrace.v1.TreeSegment
+	(*TreeReplica)(nil),      // 47: millrace.v1.TreeReplica
+	(*TreeSession)(nil),      // 48: millrace.v1.TreeSession
+	(*TreeSnapshot)(nil),     // 49: millrace.v1.TreeSnapshot
+	(*SnapshotTotals)(nil),   // 50: millrace.v1.SnapshotTotals
+	(*TreeSchedule)(nil),     // 51: millrace.v1.TreeSchedule
+	(*TreeSnapshotStep)(nil), // 52: millrace.v1.TreeSnapshotStep
+	(*TreeNodes)(nil),        // 53: millrace.v1.TreeNodes
+	(*TreeNode)(nil),         // 54: millrace.v1.TreeNode
+	(*TreeDraft)(nil),        // 55: millrace.v1.TreeDraft
+	(*Savepoint)(nil),        // 56: millrace.v1.Savepoint
+	(*TreeDraftStep)(nil),    // 57: millrace.v1.TreeDraftStep
+	nil,                      // 58: millrace.v1.TreeCommit.HeadersEntry
+	nil,                      // 59: millrace.v1.TreeSynced.LengthsEntry
+	nil,                      // 60: millrace.v1.TreeContent.HeadersEntry
+	(*AttrChange)(nil),       // 61: millrace.v1.AttrChange
+	(*ClientUpload)(nil),     // 62: millrace.v1.ClientUpload
+	(*DraftRef)(nil),         // 63: millrace.v1.DraftRef
+	(*Truncation)(nil),       // 64: millrace.v1.Truncation
+	(*ClientParts)(nil),      // 65: millrace.v1.ClientParts
+	(*Xattr)(nil),            // 66: millrace.v1.Xattr
 }
 var file_treestate_proto_depIdxs = []int32{
-	5,  // 0: millrace.v1.TreeOp.stamp:type_name -> millrace.v1.Stamp
-	37, // 1: millrace.v1.TreeOp.below:type_name -> millrace.v1.TreeBelow
-	7,  // 2: millrace.v1.TreeOp.make:type_name -> millrace.v1.TreeMake
-	8,  // 3: millrace.v1.TreeOp.link:type_name -> millrace.v1.TreeLink
-	9,  // 4: millrace.v1.TreeOp.unlink:type_name -> millrace.v1.TreeUnlink
-	10, // 5: millrace.v1.TreeOp.rename:type_name -> millrace.v1.TreeRename
-	11, // 6: millrace.v1.TreeOp.set_attr:type_name -> millrace.v1.TreeSetAttr
-	12, // 7: millrace.v1.TreeOp.commit:type_name -> millrace.v1.TreeCommit
-	47, // 8: millrace.v1.TreeOp.open_session:type_name -> millrace.v1.TreeSession
-	18, // 9: millrace.v1.TreeOp.segments:type_name -> millrace.v1.TreeSegments
-	27, // 10: millrace.v1.TreeOp.purge:type_name -> millrace.v1.TreePurge
-	22, // 11: millrace.v1.TreeOp.replicas:type_name -> millrace.v1.TreeReplicas
-	25, // 12: millrace.v1.TreeOp.backup:type_name -> millrace.v1.TreeBackup
-	26, // 13: millrace.v1.TreeOp.bury:type_name -> millrace.v1.TreeBury
-	28, // 14: millrace.v1.TreeOp.lock:type_name -> millrace.v1.TreeLock
-	30, // 15: millrace.v1.TreeOp.move_locks:type_name -> millrace.v1.TreeMoveLocks
-	43, // 16: millrace.v1.TreeOp.key_steps:type_name -> millrace.v1.TreeKeySteps
-	51, // 17: millrace.v1.TreeOp.snapshot:type_name -> millrace.v1.TreeSnapshotStep
-	23, // 18: millrace.v1.TreeOp.encode:type_name -> millrace.v1.TreeEncode
-	13, // 19: millrace.v1.TreeOp.writer_step:type_name -> millrace.v1.TreeWriterStep
-	14, // 20: millrace.v1.TreeOp.range:type_name -> millrace.v1.TreeRange
-	6,  // 21: millrace.v1.TreeMake.at:type_name -> millrace.v1.TreeName
-	57, // 22: millrace.v1.TreeMake.attr:type_name -> millrace.v1.AttrChange
-	6,  // 23: millrace.v1.TreeLink.at:type_name -> millrace.v1.TreeName
-	6,  // 24: millrace.v1.TreeUnlink.at:type_name -> millrace.v1.TreeName
-	6,  // 25: millrace.v1.TreeRename.from:type_name -> millrace.v1.TreeName
-	6,  // 26: millrace.v1.TreeRename.to:type_name -> millrace.v1.TreeName
-	57, // 27: millrace.v1.TreeSetAttr.attr:type_name -> millrace.v1.AttrChange
-	6,  // 28: millrace.v1.TreeSetAttr.at:type_name -> millrace.v1.TreeName
-	6,  // 29: millrace.v1.TreeCommit.at:type_name -> millrace.v1.TreeName
-	17, // 30: millrace.v1.TreeCommit.extents:type_name -> millrace.v1.TreeExtent
-	57, // 31: millrace.v1.TreeCommit.attr:type_name -> millrace.v1.AttrChange
-	54, // 32: millrace.v1.TreeCommit.headers:type_name -> millrace.v1.TreeCommit.HeadersEntry
-	20, // 33: millrace.v1.TreeCommit.synced:type_name -> millrace.v1.TreeSynced
-	58, // 34: millrace.v1.TreeCommit.upload:type_name -> millrace.v1.ClientUpload
-	15, // 35: millrace.v1.TreeCommit.hole:type_name -> millrace.v1.ByteRange
-	59, // 36: millrace.v1.TreeCommit.truncation:type_name -> millrace.v1.Truncation
-	36, // 37: millrace.v1.TreeCommit.staged:type_name -> millrace.v1.StoredObject
-	1,  // 38: millrace.v1.TreeWriterStep.kind:type_name -> millrace.v1.TreeWriterStep.Kind
-	2,  // 39: millrace.v1.TreeRange.kind:type_name -> millrace.v1.TreeRange.Kind
-	15, // 40: millrace.v1.TreeRange.range:type_name -> millrace.v1.ByteRange
-	57, // 41: millrace.v1.TreeRange.attr:type_name -> millrace.v1.AttrChange
-	32, // 42: millrace.v1.TreeKept.inode:type_name -> millrace.v1.TreeInode
-	20, // 43: millrace.v1.TreeSegments.synced:type_name -> millrace.v1.TreeSynced
-	21, // 44: millrace.v1.TreeSegments.moves:type_name -> millrace.v1.TreeMove
-	19, // 45: millrace.v1.TreeSegments.secondaries:type_name -> millrace.v1.TreeSecondaries
-	55, // 46: millrace.v1.TreeSynced.lengths:type_name -> millrace.v1.TreeSynced.LengthsEntry
-	17, // 47: millrace.v1.TreeMove.to:type_name -> millrace.v1.TreeExtent
-	46, // 48: millrace.v1.TreeReplicas.verified:type_name -> millrace.v1.TreeReplica
-	46, // 49: millrace.v1.TreeReplicas.drop:type_name -> millrace.v1.TreeReplica
-	24, // 50: millrace.v1.TreeEncode.encoding:type_name -> millrace.v1.SegmentEncoding
-	29, // 51: millrace.v1.TreeLock.ranges:type_name -> millrace.v1.LockRange
-	32, // 52: millrace.v1.TreeResult.inode:type_name -> millrace.v1.TreeInode
-	29, // 53: millrace.v1.TreeResult.conflict:type_name -> millrace.v1.LockRange
-	59, // 54: millrace.v1.TreeInode.truncations:type_name -> millrace.v1.Truncation
-	15, // 55: millrace.v1.TreeInode.reservations:type_name -> millrace.v1.ByteRange
-	56, // 56: millrace.v1.TreeContent.headers:type_name -> millrace.v1.TreeContent.HeadersEntry
-	60, // 57: millrace.v1.TreeContent.parts:type_name -> millrace.v1.ClientParts
-	36, // 58: millrace.v1.TreeContent.origin:type_name -> millrace.v1.StoredObject
-	35, // 59: millrace.v1.TreeVolume.rounds:type_name -> millrace.v1.TreeRounds
-	38, // 60: millrace.v1.TreeBelow.names:type_name -> millrace.v1.TreeAdopt
-	36, // 61: millrace.v1.TreeAdopt.object:type_name -> millrace.v1.StoredObject
-	57, // 62: millrace.v1.TreeAdopt.attr:type_name -> millrace.v1.AttrChange
-	41, // 63: millrace.v1.TreeKey.stored:type_name -> millrace.v1.TreeState
-	42, // 64: millrace.v1.TreeKey.pending:type_name -> millrace.v1.TreeBacklog
-	42, // 65: millrace.v1.TreeKey.next:type_name -> millrace.v1.TreeBacklog
-	40, // 66: millrace.v1.TreeKey.pinned:type_name -> millrace.v1.TreePinned
-	32, // 67: millrace.v1.TreePinned.inode:type_name -> millrace.v1.TreeInode
-	61, // 68: millrace.v1.TreePinned.xattrs:type_name -> millrace.v1.Xattr
-	41, // 69: millrace.v1.TreePinned.state:type_name -> millrace.v1.TreeState
-	42, // 70: millrace.v1.TreePinned.next:type_name -> millrace.v1.TreeBacklog
-	44, // 71: millrace.v1.TreeKeySteps.steps:type_name -> millrace.v1.TreeKeyStep
-	3,  // 72: millrace.v1.TreeKeyStep.kind:type_name -> millrace.v1.TreeKeyStep.Kind
-	41, // 73: millrace.v1.TreeKeyStep.state:type_name -> millrace.v1.TreeState
-	36, // 74: millrace.v1.TreeKeyStep.object:type_name -> millrace.v1.StoredObject
-	46, // 75: millrace.v1.TreeSegment.replicas:type_name -> millrace.v1.TreeReplica
-	24, // 76: millrace.v1.TreeSegment.encoding:type_name -> millrace.v1.SegmentEncoding
-	6,  // 77: millrace.v1.TreeSnapshot.at:type_name -> millrace.v1.TreeName
-	0,  // 78: millrace.v1.TreeSnapshot.method:type_name -> millrace.v1.SnapshotMethod
-	49, // 79: millrace.v1.TreeSnapshot.totals:type_name -> millrace.v1.SnapshotTotals
-	0,  // 80: millrace.v1.TreeSchedule.method:type_name -> millrace.v1.SnapshotMethod
-	50, // 81: millrace.v1.TreeSnapshotStep.schedule:type_name -> millrace.v1.TreeSchedule
-	48, // 82: millrace.v1.TreeSnapshotStep.submit:type_name -> millrace.v1.TreeSnapshot
-	52, // 83: millrace.v1.TreeSnapshotStep.add:type_name -> millrace.v1.TreeNodes
-	53, // 84: millrace.v1.TreeSnapshotStep.replace:type_name -> millrace.v1.TreeNode
-	49, // 85: millrace.v1.TreeSnapshotStep.publish:type_name -> millrace.v1.SnapshotTotals
-	31, // 86: millrace.v1.TreeSnapshotStep.fail:type_name -> millrace.v1.TreeResult
-	31, // 87: millrace.v1.TreeSnapshotStep.skip:type_name -> millrace.v1.TreeResult
-	53, // 88: millrace.v1.TreeNodes.nodes:type_name -> millrace.v1.TreeNode
-	32, // 89: millrace.v1.TreeNode.inode:type_name -> millrace.v1.TreeInode
-	61, // 90: millrace.v1.TreeNode.xattrs:type_name -> millrace.v1.Xattr
-	36, // 91: millrace.v1.TreeNode.origin:type_name -> millrace.v1.StoredObject
-	92, // [92:92] is the sub-list for method output_type
-	92, // [92:92] is the sub-list for method input_type
-	92, // [92:92] is the sub-list for extension type_name
-	92, // [92:92] is the sub-list for extension extendee
-	0,  // [0:92] is the sub-list for field type_name
+	6,   // 0: millrace.v1.TreeOp.stamp:type_name -> millrace.v1.Stamp
+	38,  // 1: millrace.v1.TreeOp.below:type_name -> millrace.v1.TreeBelow
+	8,   // 2: millrace.v1.TreeOp.make:type_name -> millrace.v1.TreeMake
+	9,   // 3: millrace.v1.TreeOp.link:type_name -> millrace.v1.TreeLink
+	10,  // 4: millrace.v1.TreeOp.unlink:type_name -> millrace.v1.TreeUnlink
+	11,  // 5: millrace.v1.TreeOp.rename:type_name -> millrace.v1.TreeRename
+	12,  // 6: millrace.v1.TreeOp.set_attr:type_name -> millrace.v1.TreeSetAttr
+	13,  // 7: millrace.v1.TreeOp.commit:type_name -> millrace.v1.TreeCommit
+	48,  // 8: millrace.v1.TreeOp.open_session:type_name -> millrace.v1.TreeSession
+	19,  // 9: millrace.v1.TreeOp.segments:type_name -> millrace.v1.TreeSegments
+	28,  // 10: millrace.v1.TreeOp.purge:type_name -> millrace.v1.TreePurge
+	23,  // 11: millrace.v1.TreeOp.replicas:type_name -> millrace.v1.TreeReplicas
+	26,  // 12: millrace.v1.TreeOp.backup:type_name -> millrace.v1.TreeBackup
+	27,  // 13: millrace.v1.TreeOp.bury:type_name -> millrace.v1.TreeBury
+	29,  // 14: millrace.v1.TreeOp.lock:type_name -> millrace.v1.TreeLock
+	31,  // 15: millrace.v1.TreeOp.move_locks:type_name -> millrace.v1.TreeMoveLocks
+	44,  // 16: millrace.v1.TreeOp.key_steps:type_name -> millrace.v1.TreeKeySteps
+	52,  // 17: millrace.v1.TreeOp.snapshot:type_name -> millrace.v1.TreeSnapshotStep
+	24,  // 18: millrace.v1.TreeOp.encode:type_name -> millrace.v1.TreeEncode
+	14,  // 19: millrace.v1.TreeOp.writer_step:type_name -> millrace.v1.TreeWriterStep
+	15,  // 20: millrace.v1.TreeOp.range:type_name -> millrace.v1.TreeRange
+	57,  // 21: millrace.v1.TreeOp.draft_step:type_name -> millrace.v1.TreeDraftStep
+	7,   // 22: millrace.v1.TreeMake.at:type_name -> millrace.v1.TreeName
+	61,  // 23: millrace.v1.TreeMake.attr:type_name -> millrace.v1.AttrChange
+	7,   // 24: millrace.v1.TreeLink.at:type_name -> millrace.v1.TreeName
+	7,   // 25: millrace.v1.TreeUnlink.at:type_name -> millrace.v1.TreeName
+	7,   // 26: millrace.v1.TreeRename.from:type_name -> millrace.v1.TreeName
+	7,   // 27: millrace.v1.TreeRename.to:type_name -> millrace.v1.TreeName
+	61,  // 28: millrace.v1.TreeSetAttr.attr:type_name -> millrace.v1.AttrChange
+	7,   // 29: millrace.v1.TreeSetAttr.at:type_name -> millrace.v1.TreeName
+	7,   // 30: millrace.v1.TreeCommit.at:type_name -> millrace.v1.TreeName
+	18,  // 31: millrace.v1.TreeCommit.extents:type_name -> millrace.v1.TreeExtent
+	61,  // 32: millrace.v1.TreeCommit.attr:type_name -> millrace.v1.AttrChange
+	58,  // 33: millrace.v1.TreeCommit.headers:type_name -> millrace.v1.TreeCommit.HeadersEntry
+	21,  // 34: millrace.v1.TreeCommit.synced:type_name -> millrace.v1.TreeSynced
+	62,  // 35: millrace.v1.TreeCommit.upload:type_name -> millrace.v1.ClientUpload
+	16,  // 36: millrace.v1.TreeCommit.hole:type_name -> millrace.v1.ByteRange
+	63,  // 37: millrace.v1.TreeCommit.ref:type_name -> millrace.v1.DraftRef
+	64,  // 38: millrace.v1.TreeCommit.truncation:type_name -> millrace.v1.Truncation
+	37,  // 39: millrace.v1.TreeCommit.staged:type_name -> millrace.v1.StoredObject
+	1,   // 40: millrace.v1.TreeWriterStep.kind:type_name -> millrace.v1.TreeWriterStep.Kind
+	2,   // 41: millrace.v1.TreeRange.kind:type_name -> millrace.v1.TreeRange.Kind
+	16,  // 42: millrace.v1.TreeRange.range:type_name -> millrace.v1.ByteRange
+	61,  // 43: millrace.v1.TreeRange.attr:type_name -> millrace.v1.AttrChange
+	33,  // 44: millrace.v1.TreeKept.inode:type_name -> millrace.v1.TreeInode
+	21,  // 45: millrace.v1.TreeSegments.synced:type_name -> millrace.v1.TreeSynced
+	22,  // 46: millrace.v1.TreeSegments.moves:type_name -> millrace.v1.TreeMove
+	20,  // 47: millrace.v1.TreeSegments.secondaries:type_name -> millrace.v1.TreeSecondaries
+	59,  // 48: millrace.v1.TreeSynced.lengths:type_name -> millrace.v1.TreeSynced.LengthsEntry
+	18,  // 49: millrace.v1.TreeMove.to:type_name -> millrace.v1.TreeExtent
+	18,  // 50: millrace.v1.TreeMove.was:type_name -> millrace.v1.TreeExtent
+	47,  // 51: millrace.v1.TreeReplicas.verified:type_name -> millrace.v1.TreeReplica
+	47,  // 52: millrace.v1.TreeReplicas.drop:type_name -> millrace.v1.TreeReplica
+	25,  // 53: millrace.v1.TreeEncode.encoding:type_name -> millrace.v1.SegmentEncoding
+	30,  // 54: millrace.v1.TreeLock.ranges:type_name -> millrace.v1.LockRange
+	33,  // 55: millrace.v1.TreeResult.inode:type_name -> millrace.v1.TreeInode
+	30,  // 56: millrace.v1.TreeResult.conflict:type_name -> millrace.v1.LockRange
+	64,  // 57: millrace.v1.TreeInode.truncations:type_name -> millrace.v1.Truncation
+	16,  // 58: millrace.v1.TreeInode.reservations:type_name -> millrace.v1.ByteRange
+	60,  // 59: millrace.v1.TreeContent.headers:type_name -> millrace.v1.TreeContent.HeadersEntry
+	65,  // 60: millrace.v1.TreeContent.parts:type_name -> millrace.v1.ClientParts
+	37,  // 61: millrace.v1.TreeContent.origin:type_name -> millrace.v1.StoredObject
+	36,  // 62: millrace.v1.TreeVolume.rounds:type_name -> millrace.v1.TreeRounds
+	39,  // 63: millrace.v1.TreeBelow.names:type_name -> millrace.v1.TreeAdopt
+	37,  // 64: millrace.v1.TreeAdopt.object:type_name -> millrace.v1.StoredObject
+	61,  // 65: millrace.v1.TreeAdopt.attr:type_name -> millrace.v1.AttrChange
+	42,  // 66: millrace.v1.TreeKey.stored:type_name -> millrace.v1.TreeState
+	43,  // 67: millrace.v1.TreeKey.pending:type_name -> millrace.v1.TreeBacklog
+	43,  // 68: millrace.v1.TreeKey.next:type_name -> millrace.v1.TreeBacklog
+	41,  // 69: millrace.v1.TreeKey.pinned:type_name -> millrace.v1.TreePinned
+	33,  // 70: millrace.v1.TreePinned.inode:type_name -> millrace.v1.TreeInode
+	66,  // 71: millrace.v1.TreePinned.xattrs:type_name -> millrace.v1.Xattr
+	42,  // 72: millrace.v1.TreePinned.state:type_name -> millrace.v1.TreeState
+	43,  // 73: millrace.v1.TreePinned.next:type_name -> millrace.v1.TreeBacklog
+	45,  // 74: millrace.v1.TreeKeySteps.steps:type_name -> millrace.v1.TreeKeyStep
+	3,   // 75: millrace.v1.TreeKeyStep.kind:type_name -> millrace.v1.TreeKeyStep.Kind
+	42,  // 76: millrace.v1.TreeKeyStep.state:type_name -> millrace.v1.TreeState
+	37,  // 77: millrace.v1.TreeKeyStep.object:type_name -> millrace.v1.StoredObject
+	47,  // 78: millrace.v1.TreeSegment.replicas:type_name -> millrace.v1.TreeReplica
+	25,  // 79: millrace.v1.TreeSegment.encoding:type_name -> millrace.v1.SegmentEncoding
+	7,   // 80: millrace.v1.TreeSnapshot.at:type_name -> millrace.v1.TreeName
+	0,   // 81: millrace.v1.TreeSnapshot.method:type_name -> millrace.v1.SnapshotMethod
+	50,  // 82: millrace.v1.TreeSnapshot.totals:type_name -> millrace.v1.SnapshotTotals
+	0,   // 83: millrace.v1.TreeSchedule.method:type_name -> millrace.v1.SnapshotMethod
+	51,  // 84: millrace.v1.TreeSnapshotStep.schedule:type_name -> millrace.v1.TreeSchedule
+	49,  // 85: millrace.v1.TreeSnapshotStep.submit:type_name -> millrace.v1.TreeSnapshot
+	53,  // 86: millrace.v1.TreeSnapshotStep.add:type_name -> millrace.v1.TreeNodes
+	54,  // 87: millrace.v1.TreeSnapshotStep.replace:type_name -> millrace.v1.TreeNode
+	50,  // 88: millrace.v1.TreeSnapshotStep.publish:type_name -> millrace.v1.SnapshotTotals
+	32,  // 89: millrace.v1.TreeSnapshotStep.fail:type_name -> millrace.v1.TreeResult
+	32,  // 90: millrace.v1.TreeSnapshotStep.skip:type_name -> millrace.v1.TreeResult
+	54,  // 91: millrace.v1.TreeNodes.nodes:type_name -> millrace.v1.TreeNode
+	33,  // 92: millrace.v1.TreeNode.inode:type_name -> millrace.v1.TreeInode
+	66,  // 93: millrace.v1.TreeNode.xattrs:type_name -> millrace.v1.Xattr
+	37,  // 94: millrace.v1.TreeNode.origin:type_name -> millrace.v1.StoredObject
+	56,  // 95: millrace.v1.TreeDraft.savepoint:type_name -> millrace.v1.Savepoint
+	32,  // 96: millrace.v1.TreeDraft.result:type_name -> millrace.v1.TreeResult
+	4,   // 97: millrace.v1.TreeDraftStep.kind:type_name -> millrace.v1.TreeDraftStep.Kind
+	63,  // 98: millrace.v1.TreeDraftStep.ref:type_name -> millrace.v1.DraftRef
+	56,  // 99: millrace.v1.TreeDraftStep.savepoint:type_name -> millrace.v1.Savepoint
+	16,  // 100: millrace.v1.TreeDraftStep.holes:type_name -> millrace.v1.ByteRange
+	18,  // 101: millrace.v1.TreeDraftStep.extents:type_name -> millrace.v1.TreeExtent
+	21,  // 102: millrace.v1.TreeDraftStep.synced:type_name -> millrace.v1.TreeSynced
+	103, // [103:103] is the sub-list for method output_type
+	103, // [103:103] is the sub-list for method input_type
+	103, // [103:103] is the sub-list for extension type_name
+	103, // [103:103] is the sub-list for extension extendee
+	0,   // [0:103] is the sub-list for field type_name
 }
 
 func init() { file_treestate_proto_init() }
@@ -6414,6 +6821,7 @@ func file_treestate_proto_init() {
 		(*TreeOp_Encode)(nil),
 		(*TreeOp_WriterStep)(nil),
 		(*TreeOp_Range)(nil),
+		(*TreeOp_DraftStep)(nil),
 	}
 	file_treestate_proto_msgTypes[2].OneofWrappers = []any{}
 	file_treestate_proto_msgTypes[8].OneofWrappers = []any{}
@@ -6431,13 +6839,14 @@ func file_treestate_proto_init() {
 		(*TreeSnapshotStep_Skip)(nil),
 		(*TreeSnapshotStep_Unschedule)(nil),
 	}
+	file_treestate_proto_msgTypes[51].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_treestate_proto_rawDesc), len(file_treestate_proto_rawDesc)),
-			NumEnums:      4,
-			NumMessages:   53,
+			NumEnums:      5,
+			NumMessages:   56,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -60,3 +60,16 @@ func (s Span) Join(next Span) (_ Span, ok bool) {
 	s.Length += next.Length
 	return s, true
 }
+
+// SameBytes reports whether s and o, which overlap in the file, have that part at the same place of a segment.
+func (s Span) SameBytes(o Span) bool {
+	ours, theirs := s.Cut(o.Extent), o.Cut(s.Extent)
+	return ours.Segment == theirs.Segment && ours.Position == theirs.Position && ours.Skip == theirs.Skip
+}
+
+// SavedSpan stands for the bytes e of a draft's savepoint, whose places the masters know. It is not Valid.
+// However it is cut or moved, Skip stays its offset there.
+func SavedSpan(e Extent) Span { return Span{Extent: e, Skip: e.Offset, Stride: MaxWritten} }
+
+// IsSaved reports whether s is a SavedSpan.
+func (s Span) IsSaved() bool { return s.Segment == 0 && s.Stride == MaxWritten }

@@ -145,7 +145,7 @@ func TestEveryMethodAndRole(t *testing.T) {
 	allowed := map[string][]string{}
 	for who, names := range map[string]string{
 		"master":                      "Found Announce WriteJobFile ReadJobFile AwaitFollowers PostEvents",
-		"worker":                      "Register Heartbeat ReportBlocks FindBlocks Committed AwaitHolders ChangeSegments Commit Extents StatFile AuthorizeTicket AuthorizeDraft",
+		"worker":                      "Register Heartbeat ReportBlocks FindBlocks Committed AwaitHolders ChangeSegments Commit StepDraft Extents StatFile AuthorizeTicket AuthorizeDraft",
 		"gateway":                     "SigningKey VerifySignature VerifyToken",
 		admins + " worker gateway":    "RightsOf",
 		admins + " admin:/a":          "ChangeRule",

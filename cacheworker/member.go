@@ -39,6 +39,7 @@ func (w member) HeartbeatRequest() *api.HeartbeatRequest {
 		MountsVersion: w.mounts.Version(), PlacementEpoch: w.owners.Epoch(),
 		Hottest: w.heat.hottest(), Build: w.build(), UfsTroubles: w.ufsErrors(), RulesVersion: w.rules.version(),
 		Security: ownSecurity(w.deps.Security),
+		Writes:   &api.WorkerWrites{Accepting: w.owners.Share() > 0, Drafts: int64(w.writes.Drafts() + w.native.Drafts())},
 	}
 	for _, d := range w.tier.Status() {
 		in.Tiers = append(in.Tiers, &api.Tier{

@@ -108,7 +108,7 @@ func (w *Worker) goesToTree(ctx context.Context, m *api.UFSMount, in *api.DraftR
 		return true
 	case w.writes.Has(in.GetId()):
 		return false
-	case in.GetInode() != 0 || w.native.Has(in.GetId()):
+	case in.GetInode() != 0 || w.native.Has(in.GetId()) || in.GetRef().GetAttempt() > 0 && m.GetWriteBack():
 		return true
 	case in.GetThrough():
 		return false

@@ -160,6 +160,7 @@ func statusOf(r *api.StatusReply) *Status {
 		ws := WorkerStatus{
 			ID: w.GetId(), Address: a.GetGrpc(), DataAddress: a.GetData(), HTTPAddress: a.GetHttp(),
 			State: w.GetState(), Tiers: make([]TierStatus, 0, len(w.GetTiers())), Version: w.GetVersion(),
+			OpenFiles: w.GetWrites().GetDrafts(), TakesWrites: w.GetWrites().GetAccepting(),
 		}
 		for _, t := range w.GetTiers() {
 			ws.Tiers = append(ws.Tiers, TierStatus{

@@ -63,7 +63,7 @@ func (w *Writer) CloseAsPart(part S3Request) (S3Reply, error) {
 	if err != nil {
 		return S3Reply{}, w.end(err)
 	}
-	w.draft.Store(nil)
+	w.endDraft()
 	_ = w.end(errWriterClosed) // it is for later calls
 	return wire.ToS3Reply(reply.GetPart()), nil
 }

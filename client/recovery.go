@@ -64,7 +64,7 @@ func (c *Client) recoveryFilesOf(ctx context.Context, worker block.WorkerID) (fi
 	for after := ""; ; {
 		d, r := c.aboutRecovery(&RecoveryFile{ID: after, Worker: string(worker)}, api.DraftOp_DRAFT_OP_LIST)
 		r.Length = blockio.MaxWriteData
-		reply, err := d.try(ctx, r, nil, time.Now().Add(salvageFor), time.Time{})
+		reply, err := d.try(ctx, r, nil, within(salvageFor))
 		if errors.Is(err, errs.Invalid) || errors.Is(err, errs.Unsupported) { // an older worker, which keeps nothing
 			return files, nil
 		}

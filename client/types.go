@@ -361,6 +361,10 @@ type WorkerStatus struct {
 	State       string       `json:"state"` // "live", "suspect", "lost", "draining"
 	Tiers       []TierStatus `json:"tiers"`
 	Version     string       `json:"version"` // empty: unknown, or an older one
+	// OpenFiles counts those that are being written through it. TakesWrites is false once it knows of its drain.
+	// Both are as of its last heartbeat; earlier releases report neither.
+	OpenFiles   int64 `json:"open_files"`
+	TakesWrites bool  `json:"takes_writes"`
 	// Durable is nil where Status.Native is, and for a worker that has just joined.
 	Durable *DurableStatus `json:"durable,omitempty"`
 }

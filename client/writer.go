@@ -21,7 +21,7 @@ import (
 // Writer is a file that is being written. Others see nothing of it before Sync or Close,
 // and then all. After a failed write or commit every call fails, and nothing is
 // committed any more. It is safe for concurrent use, and must be ended by Close, CloseAs,
-// Abort or Abandon.
+// Abort or Abandon. On native and write-back paths it continues through another worker if its own fails.
 type Writer struct {
 	c           *Client
 	user        string // whose share of the limits it takes
@@ -34,7 +34,7 @@ type Writer struct {
 
 	size     atomic.Int64
 	entry    atomic.Pointer[Entry]
-	draft    atomic.Pointer[draft] // nil until something is sent
+	draft    atomic.Pointer[failover] // nil until something is sent
 	reserved atomic.Pointer[reservation]
 	aborted  atomic.Bool
 	outgrown atomic.Bool
@@ -216,13 +216,7 @@ func (w *Writer) transmit() {
 	d, r := w.request(api.DraftOp_DRAFT_OP_WRITE)
 	k, sent := w.sent, make(chan error, 1)
 	r.Offset, w.sending = k.off, sent
-	go func() { // await waits for it
-		_, err := d.ask(w.life, r, k.data)
-		if err == nil {
-			w.release(k)
-		}
-		sent <- err
-	}()
+	go func() { sent <- d.change(w.life, r, k.data, k.pool) }() // await waits for it
 }
 
 // await returns when the worker has the chunk that was sent last. One that had found no space is sent again.
@@ -371,7 +365,7 @@ func (w *Writer) changeNow(op api.DraftOp, off int64, spare []byte) error {
 func (w *Writer) change(op api.DraftOp, off int64, spare []byte) error {
 	d, r := w.request(op)
 	r.Number, r.Offset, r.Spare = w.number+1, off, spare != nil
-	_, err := d.ask(w.life, r, spare)
+	err := d.change(w.life, r, spare, nil)
 	if err == nil {
 		w.number++
 	}

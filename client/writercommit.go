@@ -114,7 +114,9 @@ func (w *Writer) commit(pieces []int64) error {
 	asked := time.Now()
 	reply, err := d.ask(w.life, r, last.data)
 	if reply.GetRetained() {
-		w.number, w.refused, d.commitSent = w.number+1, true, false
+		w.number, w.refused = w.number+1, true
+		return w.fail(err)
+	} else if reply == nil && w.outlasts(err) { // a new primary has no space for the changes
 		return w.fail(err)
 	}
 	w.c.entries.invalidate(w.path)
@@ -171,7 +173,7 @@ func (w *Writer) isBlank() bool {
 // rebase goes on from a version, without changes.
 func (w *Writer) rebase(e *Entry) {
 	w.dropChunk()
-	w.draft.Store(nil)
+	w.endDraft()
 	w.reserved.Store(nil)
 	w.setEntry(e)
 	w.o.Exclusive, w.o.IfVersion, w.treeTag, w.attr = false, "", "", AttrChange{}
@@ -329,7 +331,10 @@ func (w *Writer) giveUp(ctx context.Context, r *reservation) {
 // keep tells the worker and the leader that the writer is still there.
 func (w *Writer) keep(ctx context.Context) {
 	if d := w.draft.Load(); d != nil {
-		d.tell(ctx, api.DraftOp_DRAFT_OP_KEEP)
+		ctx, cancel := context.WithCancel(ctx)
+		defer cancel()
+		defer context.AfterFunc(w.life, cancel)()
+		d.keep(ctx)
 	}
 	if r := w.reserved.Load(); r != nil {
 		ctx, cancel := context.WithTimeout(ctx, tellFor)

@@ -1,8 +1,8 @@
 package client
 
 import (
+	"cmp"
 	"context"
-	"crypto/rand"
 	"errors"
 	"fmt"
 	"math"
@@ -18,6 +18,7 @@ import (
 	"millrace/client/internal/route"
 	"millrace/internal/access"
 	"millrace/internal/errs"
+	"millrace/internal/wait"
 )
 
 const (
@@ -27,32 +28,40 @@ const (
 	replyFixed = 8 << 10
 	// minWorkerTimeout is for how long a writer waits for its worker, whatever RetryFor says.
 	minWorkerTimeout = 2 * time.Second
+	// watchEvery is how often a request that waits looks at the state of its worker.
+	watchEvery = 500 * time.Millisecond
 )
 
-// draft is what a Writer has on a worker between two commits.
+var errLeft error = errs.Errorf(errs.Unavailable, "the worker drains, or the masters do not hear of it")
+
+// draft is what a Writer has on one worker between two commits.
 type draft struct {
-	c     *Client
-	id    string
-	mount uint64
-	path  string // at its beginning
+	c       *Client
+	id      string
+	mount   uint64
+	path    string // at its beginning
+	slot    slot
+	attempt uint64
 	// worker is chosen for good when a request may have reached it.
 	worker atomic.Pointer[block.WorkerID]
 	// commitSent says that a commit may have reached it.
 	commitSent bool
+	// silent says that the last request has got no answer.
+	silent bool
 	// unreachable says that it was given up for not answering.
 	unreachable atomic.Bool
 	outgrown    *atomic.Bool // its writer's; nil without one
 }
 
 // request returns the writer's draft, and a request about it.
-func (w *Writer) request(op api.DraftOp) (*draft, *api.DraftRequest) {
+func (w *Writer) request(op api.DraftOp) (*failover, *api.DraftRequest) {
 	d := w.draft.Load()
 	if d == nil {
-		d = &draft{c: w.c, id: rand.Text(), mount: w.mount, path: w.path, outgrown: &w.outgrown}
+		d = w.newFailover()
 		w.draft.Store(d)
 	}
 	r := &api.DraftRequest{
-		Op: op, Id: d.id, MountId: w.mount, Inode: w.inode, Path: []byte(w.path), Number: w.number, BaseLength: w.baseLength,
+		Op: op, Id: d.current.Load().id, MountId: w.mount, Inode: w.inode, Path: []byte(w.path), Number: w.number, BaseLength: w.baseLength,
 		Hold: w.o.Pieces || w.nameless, SinglePut: w.o.SinglePut, Headers: make(map[string][]byte), Recover: w.o.Recover && !w.nameless,
 		Append: w.appended && !w.edited && w.depends && !w.o.Exclusive && w.o.IfVersion == "", Through: w.o.Through,
 		Account: access.AccountIn(w.life).Encode(), User: w.user,
@@ -69,60 +78,130 @@ func (w *Writer) request(op api.DraftOp) (*draft, *api.DraftRequest) {
 	return d, r
 }
 
+// endDraft follows the commit of the writer's draft, or its discarding.
+func (w *Writer) endDraft() {
+	if f := w.draft.Swap(nil); f != nil {
+		f.end()
+	}
+}
+
+func (c *Client) workerTimeout() time.Duration { return max(c.cfg.RetryFor.Std(), minWorkerTimeout) }
+
+func (d *draft) ref(saved uint64) *api.DraftRef {
+	return &api.DraftRef{Slot: d.slot.id, Sequence: d.slot.sequence, Attempt: d.attempt, Saved: saved}
+}
+
 // ask repeats a request until it is done, has failed for good, or the worker has not
 // answered for Config.RetryFor.
 func (d *draft) ask(ctx context.Context, r *api.DraftRequest, data []byte) (*api.DraftReply, error) {
-	timeout := max(d.c.cfg.RetryFor.Std(), minWorkerTimeout)
+	reply, _, err := d.askOrMove(ctx, r, data, false)
+	return reply, err
+}
+
+// askOrMove is ask. For a draft that is movable, it returns at the first error that a failover may mend.
+func (d *draft) askOrMove(ctx context.Context, r *api.DraftRequest, data []byte, movable bool) (_ *api.DraftReply, moves bool, _ error) {
+	timeout := d.c.workerTimeout()
 	var backoff retry.Backoff
+	d.unreachable.Store(false)
 	for until := time.Now().Add(timeout); ; {
 		// The worker gives a commit up before this client does.
-		reply, err := d.try(ctx, r, data, until, until.Add(-timeout/4))
+		reply, err := d.try(ctx, r, data, limits{until, until.Add(-timeout / 4), movable})
 		if reply.GetOutgrown() && d.outgrown != nil {
 			d.outgrown.Store(true)
 		}
-		if r.GetCommit() != nil && err != nil {
-			r.Commit.Repeated = d.commitSent
+		if d.silent = err != nil; d.silent && r.GetCommit() != nil {
+			r.Commit.Repeated = r.GetCommit().GetRepeated() || d.commitSent
 		}
 		switch {
-		case err == nil && reply.GetPending():
+		case err == nil && !reply.GetPending():
+			return reply, movable && reply.GetLost(), failureOf(reply)
+		case err != nil && !route.Retryable(err):
+			return reply, false, err
+		case movable && ctx.Err() == nil && d.shouldMove(err, until):
+			return nil, true, cmp.Or(err, errLeft)
+		case err == nil:
 			until = time.Now().Add(timeout)
-		case err == nil && len(reply.GetFailure()) > 0:
-			return reply, errs.E(errs.Kind(min(reply.GetKind(), math.MaxUint16)), "", "", errors.New(string(reply.GetFailure())))
-		case err == nil, !route.Retryable(err):
-			return reply, err
 		case !backoff.Wait(ctx, nil):
-			return nil, ctx.Err()
+			return nil, false, ctx.Err()
 		case time.Now().After(until):
-			d.unreachable.Store(true)
-			return nil, errs.E(errs.Unavailable, "", "", fmt.Errorf("the worker that takes the file has not answered for %v: %w", timeout, err))
+			return nil, false, d.giveUp(err)
 		}
 	}
+}
+
+// shouldMove follows a request that has failed, or for nil is pending.
+func (d *draft) shouldMove(err error, until time.Time) bool {
+	switch at := d.worker.Load(); {
+	case at == nil:
+		return false
+	case err == nil, errors.Is(err, errs.Busy), errors.Is(err, errs.Throttled):
+		return d.c.router.ShouldLeave(*at)
+	default:
+		return time.Now().Before(until) || d.c.router.HasOther(*at)
+	}
+}
+
+func failureOf(reply *api.DraftReply) error {
+	if len(reply.GetFailure()) == 0 {
+		return nil
+	}
+	return errs.E(errs.Kind(min(reply.GetKind(), math.MaxUint16)), "", "", errors.New(string(reply.GetFailure())))
+}
+
+func (d *draft) giveUp(why error) error {
+	d.unreachable.Store(true)
+	return errs.E(errs.Unavailable, "", "", fmt.Errorf("the worker that takes the file has not answered for %v: %w", d.c.workerTimeout(), why))
 }
 
 // tell sends a request once, if a worker may have the draft.
-func (d *draft) tell(ctx context.Context, op api.DraftOp) {
+func (d *draft) tell(ctx context.Context, op api.DraftOp, save bool) {
 	if d.worker.Load() != nil {
-		r := &api.DraftRequest{Op: op, Id: d.id, MountId: d.mount, Path: []byte(d.path)}
-		_, _ = d.try(ctx, r, nil, time.Now().Add(tellFor), time.Time{}) // a draft outlasts many KEEPs, and expires without a DISCARD
+		r := &api.DraftRequest{Op: op, Id: d.id, MountId: d.mount, Path: []byte(d.path), Ref: d.ref(0), Save: save}
+		_, _ = d.try(ctx, r, nil, within(tellFor)) // a draft outlasts many KEEPs, and expires without a DISCARD
 	}
 }
 
-// discard has the worker drop the draft, also after the end of ctx.
-func (d *draft) discard(ctx context.Context) {
-	d.tell(context.WithoutCancel(ctx), api.DraftOp_DRAFT_OP_DISCARD)
+// limits say how long the answer to a request is waited for.
+type limits struct {
+	until   time.Time
+	wanted  time.Time // of a commit: until when the worker is to try
+	movable bool      // only until the draft should leave its worker
 }
 
-// try sends a request once, and waits for its answer until a time. A commit is wanted
-// until another.
-func (d *draft) try(ctx context.Context, r *api.DraftRequest, data []byte, until, wanted time.Time) (*api.DraftReply, error) {
-	ctx, cancel := context.WithDeadline(ctx, until)
+func within(d time.Duration) limits { return limits{until: time.Now().Add(d)} }
+
+// watch calls cancel when drafts should leave a worker, until stop is called.
+func (d *draft) watch(ctx context.Context, id block.WorkerID, cancel func()) (stop func()) {
+	done := make(chan struct{})
+	timer := time.AfterFunc(watchEvery, func() {
+		defer close(done)
+		defer cancel()
+		for !d.c.router.ShouldLeave(id) {
+			if wait.For(ctx, watchEvery) != nil {
+				return
+			}
+		}
+	})
+	return func() {
+		if cancel(); !timer.Stop() {
+			<-done
+		}
+	}
+}
+
+// try sends a request once.
+func (d *draft) try(ctx context.Context, r *api.DraftRequest, data []byte, l limits) (*api.DraftReply, error) {
+	ctx, cancel := context.WithDeadline(ctx, l.until)
 	defer cancel()
 	x, err := d.findWorker(ctx)
 	if err != nil {
 		return nil, err
 	}
+	if l.movable {
+		defer d.watch(ctx, x.ID(), cancel)()
+	}
 	if r.GetCommit() != nil {
-		r.Commit.UntilMs = x.ClockAt(wanted)
+		r.Commit.UntilMs = x.ClockAt(l.wanted)
 	}
 	head, err := proto.Marshal(r)
 	if err != nil {
@@ -154,5 +233,7 @@ func (d *draft) findWorker(ctx context.Context) (*route.Worker, error) {
 	if id := d.worker.Load(); id != nil {
 		return d.c.router.Worker(ctx, *id)
 	}
-	return d.c.router.WorkerToWrite(ctx, block.DeriveFileID(d.mount, d.path, "", 0, 0))
+	return d.c.router.WorkerToWrite(ctx, d.placedBy())
 }
+
+func (d *draft) placedBy() block.FileID { return block.DeriveFileID(d.mount, d.path, "", 0, 0) }

@@ -66,7 +66,7 @@ func (w *Writer) end(why error) error {
 	} else if d := w.draft.Load(); d != nil {
 		d.discard(w.life)
 	}
-	w.draft.Store(nil)
+	w.endDraft()
 	w.dropChunk()
 	w.release(w.sent)
 	w.sent = nil
@@ -86,8 +86,11 @@ func (w *Writer) salvage(ctx context.Context) {
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), salvageFor)
 	defer cancel()
-	d, r := w.request(api.DraftOp_DRAFT_OP_WRITE)
-	if d.unreachable.Load() {
+	f, r := w.request(api.DraftOp_DRAFT_OP_WRITE)
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	d := f.current.Load()
+	if r.Ref = d.ref(0); d.unreachable.Load() {
 		return
 	}
 	for i, k := range []*chunk{w.sent, w.filling} {
@@ -103,6 +106,6 @@ func (w *Writer) salvage(ctx context.Context) {
 	if d.commitSent && w.number == 0 && w.filling != nil { // the commit may have been refused before it began
 		whole = w.filling.data
 	}
-	r.Op = api.DraftOp_DRAFT_OP_DISCARD
-	_, _ = d.try(context.WithoutCancel(ctx), r, whole, time.Now().Add(tellFor), time.Time{})
+	r.Op, r.Save = api.DraftOp_DRAFT_OP_DISCARD, f.mayHave
+	_, _ = d.try(context.WithoutCancel(ctx), r, whole, within(tellFor))
 }

@@ -2,6 +2,7 @@ package client
 
 import (
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"maps"
@@ -26,6 +27,8 @@ const (
 	// Their buffers may take one part in bufferShare of the memory, within these bounds.
 	bufferShare            = 16
 	minBuffers, maxBuffers = 64 << 20, 4 << 30
+	// Their journals may take as much again, up to maxJournals.
+	maxJournals = 1 << 30
 	// After largeAfter chunks a draft takes its buffers from largeBuffers instead, so that many small files
 	// neither slow a large one down nor split it into too many extents.
 	largeAfter, largeBuffers = 1024, 8 << 30
@@ -39,15 +42,21 @@ const (
 type writers struct {
 	slots          *fairshare.Slots // one for each of open
 	buffers, large *writebuf.Pool
+	journals       writebuf.Budget
+	recording      sync.Map // the IDs of the mounts for which a worker has reported DraftReply.recording
 
 	mu   sync.Mutex
 	open map[*Writer]struct{}
+	idle []slot // no more than there were open writers
 }
 
 func newWriters() *writers {
 	memory, _ := hostmem.Read() // if it is unknown, the minimum counts
 	budget := min(max(memory.Total/bufferShare, minBuffers), maxBuffers)
-	return &writers{slots: fairshare.New(maxWriters), buffers: writebuf.New(budget), large: writebuf.New(largeBuffers), open: make(map[*Writer]struct{})}
+	return &writers{
+		slots: fairshare.New(maxWriters), buffers: writebuf.New(budget), large: writebuf.New(largeBuffers),
+		journals: writebuf.NewBudget(min(budget, maxJournals)), open: make(map[*Writer]struct{}),
+	}
 }
 
 // userOf returns the user for whom a mount or gateway writes, or else that of this process.
@@ -83,6 +92,24 @@ func (s *writers) leave(w *Writer) {
 		delete(s.open, w)
 		s.slots.Release(w.user)
 	}
+}
+
+// takeSlot returns the slot for a new draft.
+func (s *writers) takeSlot() slot {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if len(s.idle) == 0 {
+		return slot{rand.Text(), 1}
+	}
+	last := s.idle[len(s.idle)-1]
+	s.idle = s.idle[:len(s.idle)-1]
+	return slot{last.id, last.sequence + 1}
+}
+
+func (s *writers) putSlot(x slot) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.idle = append(s.idle, x)
 }
 
 // each calls f for all, many at a time.

@@ -24,6 +24,9 @@ type change struct {
 	now    int64
 	volume *api.TreeVolume // nil for an operation on none
 	result *api.TreeResult
+
+	savepoint uint64 // the content that a commit takes saved bytes from
+	taken     int    // of its extents
 }
 
 // Apply applies an operation. Whether the result counts is for Err to say.
@@ -81,6 +84,10 @@ func (t *Tx) Answered(request []byte, nowNs int64) *api.TreeResult {
 }
 
 func (c *change) apply() error {
+	if result := c.Committed(c.op); result != nil {
+		c.result = result
+		return nil
+	}
 	if fence := c.op.GetFence(); fence != 0 && c.Session(fence) == nil {
 		return errFenced
 	}
@@ -92,6 +99,8 @@ func (c *change) apply() error {
 		return nil
 	case *api.TreeOp_Segments:
 		return c.changeSegments(op.Segments)
+	case *api.TreeOp_DraftStep:
+		return c.stepDraft(op.DraftStep)
 	case *api.TreeOp_Purge:
 		c.purge(op.Purge)
 		return nil
@@ -160,7 +169,7 @@ func (c *change) applyToVolume() error {
 		}
 		return nil
 	default:
-		return c.answer(c.commit(op.GetCommit()))
+		return c.commitDraft(op.GetCommit())
 	}
 }
 

@@ -168,7 +168,7 @@ func (c *change) write(n Inode, op *api.TreeCommit) error {
 		if span.Offset >= op.GetAppendFrom() {
 			span.Offset += shift
 		}
-		if size = max(size, span.End()); !span.Valid() || beyond {
+		if size = max(size, span.End()); !isCommittable(span) || beyond {
 			return errs.Errorf(errs.Invalid, "the extent %v is not valid", e)
 		}
 		if span.Offset < n.GetSize() {
@@ -187,6 +187,10 @@ func (c *change) write(n Inode, op *api.TreeCommit) error {
 	n.Etag, content.Parts = op.GetUpload().GetEtag(), op.GetUpload().GetParts()
 	c.save(key(contents, n.GetContent()), content)
 	return nil
+}
+
+func isCommittable(s block.Span) bool {
+	return s.Valid() || s.IsSaved() && min(s.Offset, s.Skip) >= 0 && s.End() <= block.MaxWritten
 }
 
 // contentToWrite returns the content of a file. It gives the file a new one if the commit replaces

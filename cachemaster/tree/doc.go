@@ -19,7 +19,8 @@
 //   - A content and a version name the same bytes for ever. A version stays readable while only
 //     appends follow it.
 //   - Extents enter a segment only while its primary's session holds it, and only where a quorum
-//     of its replicas has synced them. Moving them changes no byte and no version.
+//     of its replicas has synced them. A commit may take those of its savepoint later. Moving them
+//     changes no byte and no version.
 //   - The replicas of a segment that is not held and has no extents get tombstones, which last until
 //     their workers confirm them. Those that a backup names are retained first.
 //   - No operation takes the last good replica from a segment that has extents, nor the last
@@ -29,5 +30,6 @@
 //   - A content that is shared, or that a job has frozen, is copied before its bytes change. So is one
 //     that a round of write-back has pinned, except for appends.
 //   - A pending truncation takes effect at most once, and before any commit that is merged into the file.
+//   - A draft with a reference is committed at most once, and only by its last attempt.
 //   - Only its job changes a hidden tree, and nothing changes a snapshot.
 package tree

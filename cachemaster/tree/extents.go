@@ -49,16 +49,24 @@ func (t *Tx) cutOut(content uint64, span block.Span, hole block.Extent) block.Sp
 
 // insert puts a span into a hole.
 func (c *change) insert(content uint64, span block.Span) error {
+	if span.IsSaved() {
+		return c.insertSaved(content, span)
+	}
 	s := c.Segment(span.Segment)
 	if !c.isHolder(s) || s.GetVolume() != c.op.GetVolume() {
 		return errs.Errorf(errs.Unknown, "the worker no longer holds segment %d, since it had lost contact with the masters", span.Segment).
 			WithHint("write the file again")
 	}
+	c.putCounted(content, span, s)
+	return nil
+}
+
+// putCounted is putJoined, and has the segment count the span.
+func (c *change) putCounted(content uint64, span block.Span, s *api.TreeSegment) {
 	extend(s, span)
 	c.noteChange(s)
 	c.saveSegment(span.Segment, s)
 	c.putJoined(content, span)
-	return nil
 }
 
 // putJoined is putSpan, and makes one extent of it and the one before if it can.
@@ -85,12 +93,12 @@ func (c *change) moveAll(moves []*api.TreeMove) error {
 	return err
 }
 
-// move puts a span where its content has bytes of the segment from, and where its relatives have those. A
-// content only loses extents in a sealed segment, so those are still the bytes that were copied.
-// They keep their age.
+// move puts a span where its content still has the bytes that were copied, and where its relatives have those. They
+// keep their age. Without savepoints a content only loses extents in a sealed segment, so that TreeMove.was may be missing.
 func (c *change) move(op *api.TreeMove) error {
 	to, from := wire.ToSpan(op.GetTo()), c.Segment(op.GetFrom())
-	if !to.Valid() || from.GetHolder() != 0 {
+	was := wire.ToSpan(op.GetWas())
+	if !to.Valid() || op.GetWas() != nil && !was.Valid() || from.GetHolder() != 0 {
 		return errs.Errorf(errs.Invalid, "the move %v is not valid", op)
 	}
 	if target := c.Segment(to.Segment); c.isHolder(target) {
@@ -99,7 +107,7 @@ func (c *change) move(op *api.TreeMove) error {
 	}
 	c.changedNs = from.GetChangedNs()
 	for _, old := range slices.Collect(c.Spans(op.GetContent(), to.Extent)) {
-		if part := to.Cut(old.Extent); old.Segment == op.GetFrom() {
+		if part := to.Cut(old.Extent); old.Segment == op.GetFrom() && (op.GetWas() == nil || old.SameBytes(was)) {
 			c.moveRelatives(op.GetContent(), old.Cut(part.Extent), part)
 			c.punch(op.GetContent(), part.Extent)
 			if err := c.insert(op.GetContent(), part); err != nil {

@@ -69,9 +69,8 @@ func (t *Tx) dropMember(content uint64) {
 // common returns the parts of a span that a content has too.
 func (t *Tx) common(content uint64, span block.Span) (parts []block.Span) {
 	for other := range t.Spans(content, span.Extent) {
-		ours, theirs := span.Cut(other.Extent), other.Cut(span.Extent)
-		if ours.Segment == theirs.Segment && ours.Position == theirs.Position && ours.Skip == theirs.Skip {
-			parts = append(parts, ours)
+		if span.SameBytes(other) {
+			parts = append(parts, span.Cut(other.Extent))
 		}
 	}
 	return parts

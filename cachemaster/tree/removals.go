@@ -49,6 +49,7 @@ func (c *change) purge(op *api.TreePurge) {
 	c.release(op.GetBackupsBeforeNs())
 	c.dropKept(op.GetKept())
 	c.ageKept()
+	c.expireDrafts(op.GetSlots())
 	budget, last := purgeBudget, c.LastPurgeable()
 	for _, removal := range op.GetRemovals() {
 		id := number(c.get(key(removals, removal)))

@@ -39,6 +39,7 @@ const (
 	truncations = 'n'
 	kept        = 'y'
 	keptIndex   = 'z'
+	drafts      = 'D'
 
 	// Of write-back.
 	keys        = 'K'

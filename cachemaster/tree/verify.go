@@ -40,7 +40,7 @@ type verifier struct {
 	report  func(Problem)
 	used    map[uint64]bool // segments
 	totals  map[uint64]*api.TreeVolume
-	unnamed map[string]bool // prefixes of rows that only a removal justifies
+	unnamed map[string]bool // prefixes of rows that only a removal or a draft justifies
 	// uses adds a term for each user of a shared content, and subtracts those that the contents count.
 	uses     uint64
 	verified Verified
@@ -387,6 +387,9 @@ func (v *verifier) findRemovals() {
 		for _, table := range []byte{inodes, contents, extents} {
 			delete(v.unnamed, key(table, number(value)))
 		}
+	}
+	for _, value := range v.rows(key(drafts)) {
+		delete(v.unnamed, key(extents, decode[api.TreeDraft](v.Tx(), value).GetContent()))
 	}
 	for _, prefix := range slices.Sorted(maps.Keys(v.unnamed)) {
 		if len(v.Tx().rests(prefix, 1)) > 0 {

@@ -1,6 +1,10 @@
 package upkeep
 
-import "millrace/api"
+import (
+	"millrace/api"
+	"millrace/cachemaster/tree"
+	"millrace/ufs"
+)
 
 // The states of a Copy.
 const (
@@ -46,4 +50,15 @@ func (k *Keeper) Standing(id uint64, s *api.TreeSegment) Standing {
 		all.Copies = append(all.Copies, c)
 	}
 	return all
+}
+
+// HasQuorum reports whether a segment can be read now, and has as many good replicas as a commit needs.
+func (k *Keeper) HasQuorum(id uint64, s *api.TreeSegment) bool {
+	n, good := k.current().assess(id, s), 0
+	for _, r := range s.GetReplicas() {
+		if tree.Good(s, r) {
+			good++
+		}
+	}
+	return n.readable > 0 && good >= min(int(s.GetQuorum()), ufs.Quorum(n.wanted))
 }

@@ -276,6 +276,9 @@ func (s *Service) do(ctx context.Context, r request, data []byte, reply *api.Dra
 	}
 }
 
+// Drafts counts those that have not ended.
+func (s *Service) Drafts() int { return len(s.all()) }
+
 // Has reports whether a draft is here, or has ended here.
 func (s *Service) Has(id string) bool {
 	s.mu.Lock()

@@ -27,7 +27,8 @@ func newWorkersDrainCommand(a *app) *cobra.Command {
 		Short: "Move a worker's reads and replicas to other workers, so that it can be removed",
 		Long: `Routes new reads and writes to other workers, and moves the worker's replicas of native and
 write=back files to them. That takes as many other failure domains as the files have copies.
-"workers ls" shows the replicas that are left. Without such files, the worker can be stopped at once.`,
+"workers ls" shows the replicas that are left. Such files also move while they are open for writing;
+under write=through they stay until they are closed. After --wait, stopping the worker harms nobody.`,
 		Args: cobra.MinimumNArgs(1),
 		RunE: a.withClient(func(ctx context.Context, out *printer, cl *client.Client, ids []string) error {
 			if err := changeWorkers(ctx, cl, ids, (*client.Client).DrainWorker); err != nil || limit <= 0 {
@@ -38,18 +39,18 @@ write=back files to them. That takes as many other failure domains as the files 
 			return awaitDrained(ctx, out, cl.Status, ids)
 		}),
 	}
-	c.Flags().Var(&limit, "wait", "wait up to this long for the last replica to be moved, then fail")
+	c.Flags().Var(&limit, "wait", "wait up to this long until the worker has no replica and no open file, then fail")
 	return c
 }
 
-// awaitDrained returns when the workers have no replicas. It warns once of each thing that holds them up.
+// awaitDrained returns when the workers have no replicas and no open files. It warns once of each thing that holds them up.
 func awaitDrained(ctx context.Context, out *printer, status func(context.Context) (*client.Status, error), ids []string) error {
 	var why error
 	warned := make(map[string]bool)
 	for {
 		st, err := status(ctx)
 		if err == nil {
-			if why = replicasLeft(st, ids); why == nil {
+			if why = errors.Join(replicasLeft(st, ids), writersLeft(st, ids)); why == nil {
 				return nil
 			}
 			for _, obstacle := range drainObstacles(st) {
@@ -81,6 +82,20 @@ func replicasLeft(st *client.Status, ids []string) (left error) {
 			left = errors.Join(left, fmt.Errorf("no leader has counted the replicas of worker %s since its drain", w.ID))
 		default:
 			left = errors.Join(left, fmt.Errorf("worker %s still has %s (%s)", w.ID, text.Plural(d.Replicas, "replica", "replicas"), sizeText(d.StoredBytes)))
+		}
+	}
+	return left
+}
+
+// writersLeft returns nil if no file is written through the workers. Stopping one that is down changes nothing.
+func writersLeft(st *client.Status, ids []string) (left error) {
+	for _, w := range st.Workers {
+		switch {
+		case !slices.Contains(ids, w.ID) || w.State == "lost":
+		case w.OpenFiles > 0:
+			left = errors.Join(left, fmt.Errorf("worker %s still has %s open for writing", w.ID, text.Plural(w.OpenFiles, "file", "files")))
+		case w.TakesWrites:
+			left = errors.Join(left, fmt.Errorf("worker %s has not confirmed its drain", w.ID))
 		}
 	}
 	return left

@@ -29,6 +29,7 @@ type Batch struct {
 
 	spans btree.Map[int64, block.Span] // by their ends
 	bytes int64                        // in them
+	saved int64                        // of these, in spans that are block.SavedSpan
 	inode uint64                       // of its last write
 
 	session   uint64              // that holds them all; 0 before the first
@@ -36,6 +37,8 @@ type Batch struct {
 	appended  map[uint64]int64    // to each of those, also what was overwritten since
 	held      int64               // the sum of these
 	own, full *primary            // the one of its own, and the one before that; may be nil
+	epoch     uint64              // of the peers, when own was taken
+	frees     bool                // saved bytes were punched since the last MarkSaved
 }
 
 // NewBatch returns an empty batch in a volume. The caller calls Release.
@@ -119,7 +122,7 @@ func (b *Batch) take(ctx context.Context, own bool) (*primary, error) {
 		b.node.holds.put(p)
 	}
 	if b.segments[p.id] = p; own {
-		b.own = p
+		b.own, b.epoch = p, b.node.peers.currentEpoch()
 	}
 	return p, nil
 }
@@ -135,7 +138,10 @@ func (b *Batch) Within(e block.Extent) iter.Seq[block.Span] {
 func (b *Batch) Punch(hole block.Extent) {
 	for _, span := range slices.Collect(b.Within(hole)) {
 		b.spans.Delete(span.End())
-		b.bytes -= span.Intersect(hole).Length
+		gone := span.Intersect(hole).Length
+		if b.bytes -= gone; span.IsSaved() {
+			b.saved, b.frees = b.saved-gone, true
+		}
 		before, behind := span.Without(hole)
 		for _, rest := range []block.Span{before, behind} {
 			if !rest.IsEmpty() {
@@ -145,10 +151,10 @@ func (b *Batch) Punch(hole block.Extent) {
 	}
 }
 
-// Read puts the batch's bytes into p, which stands for the file from an offset on.
+// Read puts the batch's unsaved bytes into p, which stands for the file from an offset on.
 func (b *Batch) Read(p []byte, offset int64) error {
 	wanted := block.Extent{Offset: offset, Length: int64(len(p))}
-	for span := range b.Within(wanted) {
+	for span := range b.Unsaved(wanted) {
 		span = span.Cut(wanted)
 		if err := b.node.Store.Read(p[span.Offset-offset:][:span.Length], span.Segment, span); err != nil {
 			return err
@@ -193,7 +199,7 @@ func (b *Batch) Commit(ctx context.Context, commit CommitFunc) error {
 // tryCommit returns the segments that have lost their quorum, if any, and why.
 func (b *Batch) tryCommit(ctx context.Context, commit CommitFunc) (lost []uint64, why error) {
 	reach := make(map[uint64]int64)
-	for span := range b.Within(block.Extent{Length: block.MaxWritten}) {
+	for span := range b.Unsaved(block.Extent{Length: block.MaxWritten}) {
 		reach[span.Segment] = max(reach[span.Segment], span.Reach())
 	}
 	for id, length := range reach {
@@ -218,7 +224,7 @@ func (b *Batch) tryCommit(ctx context.Context, commit CommitFunc) (lost []uint64
 
 // syncedBytes counts the bytes that a quorum has, outside of some segments.
 func (b *Batch) syncedBytes(lost []uint64) (bytes int64) {
-	for span := range b.Within(block.Extent{Length: block.MaxWritten}) {
+	for span := range b.Unsaved(block.Extent{Length: block.MaxWritten}) {
 		if waits, err := b.segments[span.Segment].check(span.Reach()); waits == nil && err == nil && !slices.Contains(lost, span.Segment) {
 			bytes += span.Length
 		}
@@ -259,32 +265,33 @@ func (b *Batch) rewrite(ctx context.Context, lost []uint64, begun func()) error 
 }
 
 // Trim lets go of the segments whose bytes were all punched, so that they can be freed.
-func (b *Batch) Trim() {
+func (b *Batch) Trim() { b.trim(nil) }
+
+func (b *Batch) trim(except *primary) {
 	idle := maps.Clone(b.segments)
 	for span := range b.Within(block.Extent{Length: block.MaxWritten}) {
 		delete(idle, span.Segment)
 	}
-	for id := range idle {
-		b.drop(id)
+	for id, p := range idle {
+		if p != except {
+			b.drop(id)
+		}
 	}
 }
 
 // Compact copies its bytes out of the emptiest segments, until what was overwritten or punched is at most a third
 // of them and one segment. After ErrPending it goes on where it was.
 func (b *Batch) Compact(ctx context.Context) error {
-	for b.held-b.bytes > b.bytes/3+block.MaxSegment {
+	for b.held-(b.bytes-b.saved) > b.bytes/3+block.MaxSegment {
 		dead := maps.Clone(b.appended)
-		for span := range b.Within(block.Extent{Length: block.MaxWritten}) {
+		for span := range b.Unsaved(block.Extent{Length: block.MaxWritten}) {
 			dead[span.Segment] -= span.Length
 		}
 		worst := slices.MaxFunc(slices.Collect(maps.Keys(dead)), func(x, y uint64) int { return cmp.Compare(dead[x]*b.appended[y], dead[y]*b.appended[x]) })
 		if err := b.rewrite(ctx, []uint64{worst}, func() {}); err != nil {
 			return err
 		}
-		select {
-		case b.node.compacted <- struct{}{}:
-		default:
-		}
+		b.node.hurry()
 	}
 	return nil
 }

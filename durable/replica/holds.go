@@ -175,6 +175,13 @@ func (o *holds) allocate(use purpose, v *pool, asking *allocation) {
 	}
 }
 
+// share is take for a segment that another batch has.
+func (o *holds) share(p *primary) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	p.users++
+}
+
 // put ends a batch's use of a segment.
 func (o *holds) put(p *primary) {
 	o.mu.Lock()

@@ -156,6 +156,14 @@ func (n *Node) awaitRenewal(ctx context.Context, hurried *time.Time) bool {
 	return ctx.Err() == nil
 }
 
+// hurry has segments freed sooner; see awaitRenewal.
+func (n *Node) hurry() {
+	select {
+	case n.compacted <- struct{}{}:
+	default:
+	}
+}
+
 // Renew renews the session now. Its report also names the volumes in which a draft is about to begin.
 func (n *Node) Renew(ctx context.Context, beginning ...uint64) (*api.RenewReply, error) {
 	report := n.takeReport()

@@ -150,7 +150,7 @@ func movesOf(b *Batch, r *api.CompactRequest) (moves []*api.TreeMove) {
 		for span := range b.Within(piece) {
 			span = span.Cut(piece)
 			span.Offset += e.GetExtent().GetOffset() - at
-			moves = append(moves, &api.TreeMove{Content: e.GetContent(), From: r.GetFrom().GetSegment(), To: wire.FromSpan(span)})
+			moves = append(moves, &api.TreeMove{Content: e.GetContent(), From: r.GetFrom().GetSegment(), To: wire.FromSpan(span), Was: e.GetExtent()})
 		}
 		at = piece.End()
 	}

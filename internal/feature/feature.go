@@ -87,6 +87,8 @@ const (
 	Truncations = "pending-truncations"
 	// Allocation has trees punch holes, reserve space, share extents between files, and make files without a name.
 	Allocation = "allocation"
+	// Savepoints has trees keep the drafts of open files, so that they outlive their workers.
+	Savepoints = "savepoints"
 )
 
 // Feature is something that all members of some kinds must know before it is
@@ -140,6 +142,7 @@ func All() []Feature {
 		{Name: UploadETags, Does: "keeps the ETags and parts of S3 uploads to native paths"},
 		{Name: Truncations, Does: "orders O_TRUNC between mounts", Workers: true},
 		{Name: Allocation, Does: "has fallocate, copy_file_range and O_TMPFILE in trees"},
+		{Name: Savepoints, Does: "lets open files outlive their workers", Workers: true},
 	}
 }
 

@@ -189,6 +189,7 @@ func treePolicies() map[string]policy {
 
 		api.SegmentService_ChangeSegments_FullMethodName: workers,
 		api.SegmentService_Commit_FullMethodName:         workers,
+		api.SegmentService_StepDraft_FullMethodName:      workers,
 		api.SegmentService_Extents_FullMethodName:        workers,
 		api.SegmentService_StatFile_FullMethodName:       workers,
 	}

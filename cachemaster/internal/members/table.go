@@ -64,6 +64,7 @@ type member struct {
 	due            time.Time // of its first heartbeat, if it was registered before this master heard any
 	addresses      *api.WorkerAddresses
 	tiers          []*api.Tier
+	writes         *api.WorkerWrites
 	counters       *api.Counters
 	mountsVersion  uint64
 	placementEpoch uint64
@@ -209,7 +210,7 @@ func (m *Table) hear(r *api.HeartbeatRequest) error {
 		// As if it had been silent; one that comes back is live at once.
 		w.heard = w.heard.Add(-m.cfg.SuspectAfter)
 	}
-	w.addresses, w.tiers = r.GetAddresses(), r.GetTiers()
+	w.addresses, w.tiers, w.writes = r.GetAddresses(), r.GetTiers(), r.GetWrites()
 	w.counters, w.hottest = r.GetCounters(), heatsOf(r.GetHottest())
 	w.ufsErrors = boundErrors(r.GetUfsTroubles())
 	if w.mountsVersion != r.GetMountsVersion() {

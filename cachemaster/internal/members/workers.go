@@ -57,7 +57,7 @@ func (m *Table) describe(stateOf func(*member) string) []*api.WorkerInfo {
 	infos := make([]*api.WorkerInfo, 0, len(st.Workers))
 	for id, reg := range st.Workers {
 		w := m.of(id)
-		info := &api.WorkerInfo{Id: id, State: stateOf(w), Tiers: w.tiers, Addresses: w.addresses, Version: w.build.GetVersion()}
+		info := &api.WorkerInfo{Id: id, State: stateOf(w), Tiers: w.tiers, Addresses: w.addresses, Version: w.build.GetVersion(), Writes: w.writes}
 		if reg.Draining && info.GetState() == Live {
 			info.State = Draining
 		}

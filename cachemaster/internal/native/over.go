@@ -116,7 +116,8 @@ func (s *Service) look(ctx context.Context, o *over, asked []string) (implied []
 }
 
 func (s *Service) isAnswered(t *tree.Tx, op *api.TreeOp) bool {
-	return op.GetStamp() != nil && t.Applied(op.GetStamp()) || len(op.GetRequest()) > 0 && t.Answered(op.GetRequest(), s.Clock.Now().UnixNano()) != nil
+	return op.GetStamp() != nil && t.Applied(op.GetStamp()) || t.Committed(op) != nil ||
+		len(op.GetRequest()) > 0 && t.Answered(op.GetRequest(), s.Clock.Now().UnixNano()) != nil
 }
 
 // checkPlace refuses a name that another under-store has, or would lose.

@@ -45,6 +45,7 @@ func (s *Service) Run(ctx context.Context) {
 type ticks struct {
 	counters [graceTicks + 1]uint64 // the oldest first
 	unheld   unheld
+	count    int
 }
 
 func (s *Service) tick(ctx context.Context, past *ticks) error {
@@ -70,7 +71,10 @@ func (s *Service) tick(ctx context.Context, past *ticks) error {
 		}
 		s.Log.InfoContext(ctx, "a session has expired", "session", id)
 	}
-	return errors.Join(s.purge(ctx, c), s.removeAbandoned(ctx, past.unheld))
+	if past.count++; past.count%expiryTicks == 0 {
+		err = s.expireDrafts(ctx)
+	}
+	return errors.Join(err, s.purge(ctx, c), s.removeAbandoned(ctx, past.unheld))
 }
 
 // census is what the leases say at one tick.

@@ -77,8 +77,9 @@ func (s *Server) Commit(ctx context.Context, r *api.TreeCommitRequest) (*api.Tre
 	}
 	c, commit := &check{rights: wire.ToRights(r.GetRights())}, op.GetCommit()
 	ctx = modes.Resume(ctx, r.GetRights().GetAccount())
-	byName := commit.GetInode() == 0
+	byName, degraded := commit.GetInode() == 0, false
 	err = s.prepare(ctx, func(t *tree.Tx) (err error) {
+		degraded = s.isDegraded(t, op)
 		if c.mount, err = s.writableMount(op.GetVolume()); err != nil || byName || commit.GetCopyUp() {
 			return err
 		}
@@ -87,6 +88,8 @@ func (s *Server) Commit(ctx context.Context, r *api.TreeCommitRequest) (*api.Tre
 	})
 	switch {
 	case err != nil, commit.GetCopyUp():
+	case degraded:
+		return &api.TreeChangeReply{Degraded: true}, s.Raft.Confirm(ctx)
 	case c.mount.Back != nil:
 		return s.commitOver(ctx, r, op, c)
 	case byName:
@@ -176,6 +179,9 @@ func (s *Server) Extents(ctx context.Context, r *api.ExtentsRequest) (*api.Exten
 		return nil, errs.Errorf(errs.Invalid, "%v is not within the file", wanted)
 	}
 	reply := &api.ExtentsReply{End: wanted.End(), Places: make(map[uint64]*api.SegmentPlaces)}
+	if r.GetDraft() != nil {
+		return reply, s.read(ctx, func(t *tree.Tx) error { return s.addSaved(t, r, wanted, reply) })
+	}
 	var inode uint64
 	err := s.read(ctx, func(t *tree.Tx) error {
 		id, _ := tree.ParseTag(string(r.GetTag()))

@@ -159,6 +159,9 @@ func (s *Service) apply(ctx context.Context, m fsm.Mount, op *api.TreeOp) (*api.
 	if err := s.admitAllocation(ctx, op); err != nil {
 		return nil, err
 	}
+	if err := s.admitDrafts(ctx, op); err != nil {
+		return nil, err
+	}
 	quota, _ := ufs.ParseQuota(m.Options) // it was checked when it was set
 	op.Volume, op.TimeNs, op.QuotaBytes, op.QuotaInodes = m.ID, s.Clock.Now().UnixNano(), quota.Bytes, quota.Inodes
 	result, err := s.Raft.ApplyTree(ctx, op)

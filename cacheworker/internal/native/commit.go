@@ -31,8 +31,8 @@ const (
 	maxCopyUps = 3
 	// keepTimeout bounds the copy-up of a version that is only to be kept for recovery.
 	keepTimeout = 10 * time.Second
-	// fullPause adds to the leader's own wait at pending_limit.
-	fullPause = 50 * time.Millisecond
+	// waitPause is between two proposals that the leader puts off.
+	waitPause = 50 * time.Millisecond
 )
 
 // outcome is how a draft has ended.
@@ -43,8 +43,8 @@ type outcome struct {
 	retained bool // it has not: the commit found no space, and may be tried again
 }
 
-// attempt is one commit of a draft.
-type attempt struct {
+// committing is one commit of a draft.
+type committing struct {
 	number uint64      // of the last change before it
 	wanted *time.Timer // gives it up
 	done   chan struct{}
@@ -57,9 +57,9 @@ func (s *Service) commit(ctx context.Context, r Request, data []byte) outcome {
 	if wanted <= 0 {
 		return outcome{err: errPending} // a writer who is still there learns the time from the reply
 	}
-	d, err := s.find(ctx, r, r.GetNumber() == 0)
+	d, err := s.find(ctx, r, r.GetNumber() == 0 && !r.isResumed())
 	if err != nil {
-		if o, ok := s.outcomes.Get(r.GetId()); ok {
+		if o, ok := s.outcomes.Get(r.key()); ok {
 			return o
 		} else if errors.Is(err, errLost) && r.GetCommit().GetRepeated() {
 			err = errUncertain
@@ -84,28 +84,31 @@ func (s *Service) commit(ctx context.Context, r Request, data []byte) outcome {
 // beginCommit has the commit go on for as long as its writer wants it. data is its last write.
 //
 //nolint:contextcheck // the commit outlasts the request
-func (d *draft) beginCommit(ctx context.Context, r Request, data []byte, wanted time.Duration) (*attempt, error) {
+func (d *draft) beginCommit(ctx context.Context, r Request, data []byte, wanted time.Duration) (*committing, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	switch a := d.attempt; {
+	switch a := d.commit; {
 	case a != nil && a.number == r.GetNumber():
 		a.wanted.Reset(wanted)
 		return a, nil
 	case d.ending || r.GetNumber() != d.number:
 		return nil, errLost
 	}
-	err := d.write(ctx, r, data)
+	err := d.explain(d.write(ctx, r, data))
 	if err != nil && !d.outlasts(r, err) {
 		return nil, err
 	}
 	life, cancel := context.WithCancel(d.s.commits.Life)
-	a := &attempt{number: d.number, wanted: time.AfterFunc(wanted, cancel), done: make(chan struct{}), outcome: outcome{err: err}}
+	a := &committing{number: d.number, wanted: time.AfterFunc(wanted, cancel), done: make(chan struct{}), outcome: outcome{err: err}}
 	d.ending = d.s.commits.Start(func() {
 		defer close(a.done)
 		defer cancel()
 		defer a.wanted.Stop()
 		if a.err == nil {
 			a.entry, a.err = d.store(life, r)
+			if a.err = d.explain(a.err); a.err != nil && life.Err() != nil { // the writer or this worker was paused
+				a.err = attemptError{a.err}
+			}
 		}
 		if a.staged, a.retained = d.staging != nil, d.outlasts(r, a.err); a.retained {
 			d.reopen()
@@ -117,7 +120,7 @@ func (d *draft) beginCommit(ctx context.Context, r Request, data []byte, wanted 
 		a.wanted.Stop()
 		return nil, replica.ErrStopping
 	}
-	d.attempt = a
+	d.commit = a
 	return a, nil
 }
 
@@ -138,12 +141,15 @@ func (d *draft) reopen() {
 // version still, unless it only appends. One by inode is merged with others.
 func (d *draft) describe(r Request) (*api.TreeCommit, error) {
 	hash := fnv.New64a()
-	hash.Write([]byte(d.id))
+	hash.Write([]byte(r.GetId()))
 	c := &api.TreeCommit{
 		Inode: r.GetInode(), Cut: d.cut, Size: d.reach, BaseTag: r.GetTag(), Attr: r.GetCommit().GetAttr(), Headers: r.GetHeaders(),
-		Draft: hash.Sum64(), Repeated: r.GetCommit().GetRepeated() && d.number == 0, Open: r.GetCommit().GetOpen(), Upload: r.GetCommit().GetUpload(),
+		Draft: hash.Sum64(), Repeated: r.GetCommit().GetRepeated() && (d.number == 0 || r.isResumed()), Open: r.GetCommit().GetOpen(), Upload: r.GetCommit().GetUpload(),
 		Edit: r.GetCommit().GetEdit(), Log: r.GetCommit().GetLog(), Unclosed: r.GetCommit().GetUnclosed(), Aside: r.GetCommit().GetAside(),
-		Truncation: r.GetCommit().GetTruncation(), KeepOld: d.keepOld,
+		Truncation: r.GetCommit().GetTruncation(), KeepOld: d.keepOld, Ref: d.ref(),
+	}
+	if d.committed { // the leader has the result
+		return c, nil
 	}
 	strict := r.GetCommit().GetStrict()
 	if r.GetAppend() {
@@ -190,21 +196,18 @@ func (d *draft) arrange(c *api.TreeCommit, pieces []int64, base int64) error {
 }
 
 // store enters the draft's bytes. The leader may want a copy-up first, or under write-back have the
-// writer wait for uploads.
+// writer wait for uploads, or for a repair.
 func (d *draft) store(ctx context.Context, r Request) (*api.Entry, error) {
-	var fullSince time.Time
+	var waitingSince time.Time
 	var gone error // why the last copy-up has found nothing to copy
 	d.keepOld = r.GetCommit().GetOpen() && r.GetCommit().GetTruncation() != nil
 	for copyUps := 0; ; {
 		reply, err := d.propose(ctx, r)
 		switch {
 		case err != nil:
-		case reply.GetFull():
-			if fullSince = cmp.Or(fullSince, time.Now()); time.Since(fullSince) >= d.s.Node.Stall {
-				return nil, errs.Errorf(errs.NoSpace, "the under-store's %s is reached, and uploads have made no room within %v", ufs.OptionPendingLimit, d.s.Node.Stall).
-					WithHint("see `millrace pending`")
-			}
-			err = wait.For(ctx, fullPause)
+		case reply.GetFull(), reply.GetDegraded():
+			waitingSince = cmp.Or(waitingSince, time.Now())
+			err = d.s.putOff(ctx, reply, waitingSince)
 		case reply.GetCopyUp() == nil:
 			return reply.GetEntry(), nil
 		case d.keepOld: // a log goes on without it
@@ -225,6 +228,18 @@ func (d *draft) store(ctx context.Context, r Request) (*api.Entry, error) {
 			return nil, err
 		}
 	}
+}
+
+// putOff returns nil when a commit that has waited since a time is to be proposed again.
+func (s *Service) putOff(ctx context.Context, reply *api.TreeChangeReply, since time.Time) error {
+	switch {
+	case time.Since(since) < s.Node.Stall:
+		return wait.For(ctx, waitPause)
+	case reply.GetDegraded():
+		return s.gaveUp(errors.New("too few workers are up that have the first bytes of the file"))
+	}
+	return errs.Errorf(errs.NoSpace, "the under-store's %s is reached, and uploads have made no room within %v", ufs.OptionPendingLimit, s.Node.Stall).
+		WithHint("see `millrace pending`")
 }
 
 // copyUpToKeep reports whether it has copied a version.

@@ -10,5 +10,7 @@
 //
 // Invariants:
 //   - A commit names only bytes that a quorum has synced.
-//   - A draft is committed at most once. It lives in memory, and so ends with the worker's run.
+//   - A draft is committed at most once. It lives in memory, and so ends with the worker's run or session.
+//     Its writer can resume it at any worker (resume.go) from its savepoint (savepoint.go), unless it has outgrown the disks.
+//   - Where a draft's batch has a saved span, the savepoint has the draft's bytes.
 package native

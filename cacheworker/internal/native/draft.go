@@ -27,6 +27,8 @@ type draft struct {
 	id     string
 	user   string // who holds its slot
 	volume uint64
+	origin *api.DraftRef // of its first request; may be nil
+	byPath bool
 	heard  time.Time // of its writer; guarded by Service.mu
 
 	mu      sync.Mutex
@@ -42,13 +44,16 @@ type draft struct {
 	staging   *staging    // nil while it fits on the disks
 	outgrown  atomic.Bool // the same, without the lock
 
-	ending  bool     // it takes no more changes
-	attempt *attempt // the last one; nil before the first
-	keepOld bool     // as in TreeCommit
+	saved     savepoint
+	committed bool // by an earlier primary
+
+	ending  bool        // it takes no more changes
+	commit  *committing // the last one; nil before the first
+	keepOld bool        // as in TreeCommit
 }
 
 func (s *Service) newDraft(r Request) *draft {
-	return &draft{s: s, id: r.GetId(), volume: r.Mount.GetId(), batch: s.Node.NewBatch(r.Mount.GetId())}
+	return &draft{s: s, id: r.key(), origin: r.GetRef(), byPath: r.GetInode() == 0, volume: r.Mount.GetId(), batch: s.Node.NewBatch(r.Mount.GetId())}
 }
 
 // change does a write or a truncation, unless it is a repetition.
@@ -72,12 +77,17 @@ func (d *draft) change(ctx context.Context, r Request, data []byte) error {
 		if d.reach = r.GetOffset(); d.reach < d.baseLength(r) { // growing takes nothing from other writers
 			d.cut = new(d.reach)
 		}
+		if d.batch.Bytes() < had && !d.saved.touched.IsZero() {
+			d.saved.noteCut(d.reach)
+			defer d.beginSaving() // which frees the space
+		}
 	default:
 		if err := d.write(ctx, r, data); err != nil {
-			return err
+			return d.explain(err)
 		}
 	}
 	d.number++
+	d.saveIfAsked(r)
 	d.spill(r, spillBytes)
 	return nil
 }
@@ -144,7 +154,7 @@ func (d *draft) read(ctx context.Context, r Request, p []byte) error {
 	if err := d.awaitSpill(ctx, block.Extent{Offset: r.GetOffset(), Length: int64(len(p))}); err != nil {
 		return err
 	}
-	return d.readAt(ctx, r, p, r.GetOffset())
+	return d.explain(d.readAt(ctx, r, p, r.GetOffset()))
 }
 
 func (d *draft) readAt(ctx context.Context, r Request, p []byte, off int64) error {
@@ -153,6 +163,9 @@ func (d *draft) readAt(ctx context.Context, r Request, p []byte, off int64) erro
 		if err := d.openBase(ctx, r, base).readAll(p[:base.Length]); err != nil {
 			return err
 		}
+	}
+	if err := d.readSaved(ctx, p, off); err != nil {
+		return err
 	}
 	return d.batch.Read(p, off)
 }
@@ -178,14 +191,15 @@ func (d *draft) openBase(ctx context.Context, r Request, e block.Extent) *reader
 	return base
 }
 
-// discard ends the draft, unless its commit has begun.
-func (d *draft) discard() {
+// discard ends the draft, unless its commit has begun. It reports whether that may leave a savepoint behind.
+func (d *draft) discard() bool {
 	d.mu.Lock()
-	begun := d.ending
+	begun, saved := d.ending, !d.saved.touched.IsZero()
 	d.ending = true
 	if d.mu.Unlock(); !begun {
 		d.end(&outcome{err: errLost})
 	}
+	return saved && !begun
 }
 
 // end is called once, by the one who has set ending.

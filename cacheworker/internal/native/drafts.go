@@ -39,6 +39,16 @@ type Request struct {
 	Rights access.Rights // of the writer
 }
 
+func (r Request) isResumed() bool { return r.GetRef().GetAttempt() > 0 }
+
+// key tells the attempts of a draft apart, each of which is a draft of its own here.
+func (r Request) key() string {
+	if !r.isResumed() {
+		return r.GetId()
+	}
+	return fmt.Sprint(r.GetId(), "a", r.GetRef().GetAttempt())
+}
+
 // Do answers a request whose sender may write to its path. A failure that is final is in the
 // reply; after an error the request may be repeated.
 func (s *Service) Do(ctx context.Context, r Request, data []byte) (*api.DraftReply, error) {
@@ -56,10 +66,10 @@ func (s *Service) Do(ctx context.Context, r Request, data []byte) (*api.DraftRep
 		return nil, err
 	default:
 		failure := writes.Failure(err)
-		failure.Retained = reply.GetRetained()
+		failure.Retained, failure.Lost = reply.GetRetained(), endsOnlyAttempt(err)
 		return failure, nil
 	}
-	reply.NowMs = time.Now().UnixMilli()
+	reply.NowMs, reply.Recording = time.Now().UnixMilli(), s.space.answer.Load().GetRecording()
 	return reply, nil
 }
 
@@ -67,9 +77,8 @@ func (s *Service) do(ctx context.Context, r Request, data []byte, reply *api.Dra
 	var d *draft
 	switch r.GetOp() {
 	case api.DraftOp_DRAFT_OP_WRITE, api.DraftOp_DRAFT_OP_TRUNCATE:
-		if d, err = s.find(ctx, r, r.GetNumber() == 1); err == nil {
+		if d, err = s.find(ctx, r, r.GetNumber() == 1 && !r.isResumed()); err == nil {
 			err = d.change(ctx, r, data)
-			reply.Outgrown = d.outgrown.Load()
 		}
 	case api.DraftOp_DRAFT_OP_READ:
 		reply.Data = make([]byte, r.GetLength())
@@ -82,14 +91,34 @@ func (s *Service) do(ctx context.Context, r Request, data []byte, reply *api.Dra
 	case api.DraftOp_DRAFT_OP_COMMIT:
 		o := s.commit(ctx, r, data)
 		reply.Entry, reply.Outgrown, reply.Retained, err = o.entry, o.staged, o.retained, o.err
-	case api.DraftOp_DRAFT_OP_KEEP:
-		_, err = s.find(ctx, r, false)
-	case api.DraftOp_DRAFT_OP_DISCARD:
-		if d, err = s.find(ctx, r, true); err == nil { // so that a request which it overtook finds it ended
-			d.discard()
+	case api.DraftOp_DRAFT_OP_SAVE:
+		if d, err = s.find(ctx, r, false); err == nil {
+			err = d.save(ctx, r)
 		}
+	case api.DraftOp_DRAFT_OP_KEEP:
+		if d, err = s.find(ctx, r, false); err == nil {
+			err = d.keep(ctx, r)
+		}
+	case api.DraftOp_DRAFT_OP_RESUME:
+		err = s.resume(ctx, r, reply)
+	case api.DraftOp_DRAFT_OP_DISCARD:
+		err = s.discard(ctx, r)
 	default:
 		err = errs.E(errs.Unsupported, "", "", fmt.Errorf("an under-store that is native or has write=back knows no %v", r.GetOp()))
+	}
+	if d != nil {
+		reply.Outgrown, reply.Resumable, reply.Saved = d.outgrown.Load(), d.isResumable(), d.saved.number.Load()
+	}
+	return err
+}
+
+func (s *Service) discard(ctx context.Context, r Request) error {
+	d, err := s.find(ctx, r, true) // so that a request which it overtook finds it ended
+	if err == nil {
+		d.discard()
+	}
+	if r.GetSave() {
+		s.newDraft(r).tell(ctx, api.TreeDraftStep_KIND_DISCARD) // else it expires
 	}
 	return err
 }
@@ -99,6 +128,13 @@ func (s *Service) Has(id string) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.drafts[id] != nil || s.outcomes.Contains(id)
+}
+
+// Drafts counts those that have not ended.
+func (s *Service) Drafts() int {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return len(s.drafts)
 }
 
 // writing returns the volumes that have drafts. The leader does not remove their trees.
@@ -117,12 +153,12 @@ func (s *Service) writing() (volumes []uint64) {
 func (s *Service) find(ctx context.Context, r Request, create bool) (*draft, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	d, user := s.drafts[r.GetId()], fairshare.UserIn(ctx)
+	d, user := s.drafts[r.key()], fairshare.UserIn(ctx)
 	switch {
 	case s.commits.Life.Err() != nil:
 		return nil, replica.ErrStopping
 	case d != nil && d.volume == r.Mount.GetId():
-	case d != nil || !create || s.outcomes.Contains(r.GetId()):
+	case d != nil || !create || s.outcomes.Contains(r.key()):
 		return nil, errLost
 	case !s.slots.TryAcquire(user):
 		return nil, writes.TooManyDrafts(user, s.slots.Held(user))
@@ -134,12 +170,14 @@ func (s *Service) find(ctx context.Context, r Request, create bool) (*draft, err
 	return d, nil
 }
 
-// dropIdle discards the drafts whose writers have been silent for a time.
-func (s *Service) dropIdle(after time.Duration) {
+// dropIdle discards the drafts whose writers have been silent for a time. The savepoints of mounts stay until they expire.
+func (s *Service) dropIdle(ctx context.Context, after time.Duration) {
 	s.mu.Lock()
 	idle := slices.DeleteFunc(slices.Collect(maps.Values(s.drafts)), func(d *draft) bool { return time.Since(d.heard) < after })
 	s.mu.Unlock()
 	for _, d := range idle {
-		d.discard()
+		if d.discard() && d.byPath && ctx.Err() == nil {
+			d.tell(ctx, api.TreeDraftStep_KIND_DISCARD)
+		}
 	}
 }

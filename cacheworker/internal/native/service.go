@@ -75,16 +75,16 @@ func New(cfg Config) *Service {
 	return s
 }
 
-// Run keeps the worker's session and segments until ctx ends. What is not committed by then is lost.
+// Run keeps the worker's session and segments until ctx ends. Writers then resume their drafts elsewhere.
 func (s *Service) Run(ctx context.Context) {
 	var node sync.WaitGroup
 	node.Go(func() { s.Node.Run(ctx) })
 	for wait.For(ctx, session.RenewEvery) == nil {
-		s.dropIdle(idleDraft)
+		s.dropIdle(ctx, idleDraft)
 	}
 	s.commits.Close()
 	node.Wait()
-	s.dropIdle(0)
+	s.dropIdle(ctx, 0)
 	s.session.Release(ctx, func(ctx context.Context, cc *grpc.ClientConn, id uint64) error {
 		_, err := api.NewSessionServiceClient(cc).Release(ctx, &api.ReleaseRequest{Session: id})
 		return err
@@ -106,7 +106,7 @@ func (l leader) Renew(ctx context.Context, disk *api.DiskReport) (reply *api.Ren
 	defer func() { l.space.hear(reply) }()
 	err = l.session.Renew(ctx, func(ctx context.Context, cc *grpc.ClientConn, id uint64) (_ bool, err error) {
 		if reply, err = api.NewSessionServiceClient(cc).Renew(ctx, &api.RenewRequest{Session: id, Disk: disk}); reply.GetExpired() {
-			l.log.WarnContext(ctx, "the session with the masters has expired; native files that are being written here will fail", "session", id)
+			l.log.WarnContext(ctx, "the session with the masters has expired; writers resume their open files from the last savepoint", "session", id)
 		}
 		return reply.GetExpired(), err
 	})

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"millrace/api"
+	"millrace/api/wire"
 	"millrace/block"
 	"millrace/cacheworker/internal/sender"
 	"millrace/durable/replica"
@@ -37,6 +38,7 @@ type staging struct {
 	transfer *sender.Transfer
 	upload   *sender.Multipart // nil before it has begun
 	release  func()            // of the under-store
+	saved    bool              // the draft may have a savepoint
 
 	busy   chan struct{}
 	err    error
@@ -51,7 +53,7 @@ func (d *draft) size(r Request) int64 { return max(d.reach, d.baseLength(r)) }
 // outgrow has the draft staged if it can be, and reports whether it is.
 func (d *draft) outgrow(r Request) bool {
 	if d.staging == nil && d.size(r) >= minStaged && !r.GetHold() && ufskind.Of(r.Mount.GetUri()).S3API && d.s.space.isUploading(d.volume) {
-		d.staging, d.shortage = &staging{busy: make(chan struct{}), release: func() {}}, shortage{}
+		d.staging, d.shortage = &staging{busy: make(chan struct{}), release: func() {}, saved: !d.saved.touched.IsZero()}, shortage{}
 		d.staging.life, d.staging.transfer = d.s.sender.NewTransfer(d.s.commits.Life)
 		close(d.staging.busy)
 		d.s.space.outgrown.Store(d.staging, r.GetInode())
@@ -117,10 +119,14 @@ func (d *draft) sendFinishedParts(ctx context.Context, r Request) error {
 	if err := u.Send(ctx, maps.All(parts)); err != nil {
 		return cmp.Or(context.Cause(ctx), err)
 	}
+	step := &api.TreeDraftStep{Kind: api.TreeDraftStep_KIND_SPILL, Ref: d.ref()}
 	for _, e := range parts {
 		d.batch.Punch(e)
+		step.Holes = append(step.Holes, wire.FromExtent(e))
 	}
-	d.batch.Trim()
+	if d.batch.Trim(); d.staging.saved {
+		_, _ = d.s.stepDraft(ctx, d.s.Node.Stall, d.volume, step) // else the commit frees these bytes
+	}
 	return nil
 }
 

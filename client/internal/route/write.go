@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	"millrace/block"
@@ -25,6 +26,31 @@ func (r *Router) WorkerToWrite(ctx context.Context, id block.FileID) (*Worker, e
 		return nil, errs.E(errs.Unavailable, "", "", errors.New("the cluster has no worker"))
 	}
 	return r.workers.get(&owners[0])
+}
+
+// WorkerToResume is WorkerToWrite, and takes some workers last.
+func (r *Router) WorkerToResume(ctx context.Context, id block.FileID, failed []block.WorkerID) (*Worker, error) {
+	m, _, err := r.members.wait(ctx)
+	if err != nil {
+		return nil, err
+	}
+	avoid := func(w block.WorkerID) bool { return slices.Contains(failed, w) }
+	if owners := m.owners(block.Key{File: id}, 0, len(m.placement.Workers), avoid, true); len(owners) > 0 {
+		return r.workers.get(&owners[0])
+	}
+	return r.WorkerToWrite(ctx, id)
+}
+
+// ShouldLeave reports whether a worker drains or is silent, and another could take its drafts.
+func (r *Router) ShouldLeave(id block.WorkerID) bool {
+	m, _ := r.members.now()
+	return m != nil && m.members[id].state != "live" && r.HasOther(id)
+}
+
+// HasOther reports whether the masters know another live worker.
+func (r *Router) HasOther(id block.WorkerID) bool {
+	m, _ := r.members.now()
+	return m != nil && slices.ContainsFunc(m.placement.Workers, func(w block.PlacedWorker) bool { return w.ID != id && m.members[w.ID].state == "live" })
 }
 
 // Write runs request on a write connection to x: always the same one for the same stream.

@@ -1,8 +1,10 @@
-// Package writebuf owns the memory in which a client's writers collect bytes for their workers.
+// Package writebuf owns the memory in which a client's writers collect bytes for their workers, and keep them
+// until they are saved (journal.go).
 //
 // Invariants:
 //   - A buffer of Min bytes is never refused, so no writer waits for another's memory.
 //   - What buffers have beyond Min comes from a budget that users share, as in package fairshare.
+//   - Journals have a budget of their own. One that exceeds it is full until its own changes are saved.
 package writebuf
 
 import (
