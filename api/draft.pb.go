@@ -117,7 +117,7 @@ type DraftRequest struct {
 	Headers    map[string][]byte `protobuf:"bytes,10,rep,name=headers,proto3" json:"headers,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	Hold       bool              `protobuf:"varint,11,opt,name=hold,proto3" json:"hold,omitempty"` // nothing is to be uploaded before the commit
 	Commit     *DraftCommit      `protobuf:"bytes,12,opt,name=commit,proto3" json:"commit,omitempty"`
-	Spare      bool              `protobuf:"varint,13,opt,name=spare,proto3" json:"spare,omitempty"`     // the writer can do without this write, so it leaves space for others
+	Spare      bool              `protobuf:"varint,13,opt,name=spare,proto3" json:"spare,omitempty"`     // the writer can do without this write or RESUME, so it leaves space for others
 	Recover    bool              `protobuf:"varint,14,opt,name=recover,proto3" json:"recover,omitempty"` // what cannot be stored is to be kept in the recovery directory
 	Append     bool              `protobuf:"varint,15,opt,name=append,proto3" json:"append,omitempty"`   // the draft only appends to its base, and may append to a later version instead
 	// A read, commit or discard is about this file of the recovery directory. id then names

@@ -1089,13 +1089,13 @@ type RenewReply struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
 	Expired     bool                   `protobuf:"varint,1,opt,name=expired,proto3" json:"expired,omitempty"`
 	Truncations []*PendingTruncation   `protobuf:"bytes,7,rep,name=truncations,proto3" json:"truncations,omitempty"`
+	Recording   bool                   `protobuf:"varint,8,opt,name=recording,proto3" json:"recording,omitempty"` // as in DraftReply
 	// The others are for workers.
 	Tombstones    []uint64 `protobuf:"varint,2,rep,packed,name=tombstones,proto3" json:"tombstones,omitempty"` // replicas that it is to delete
 	Silent        []string `protobuf:"bytes,3,rep,name=silent,proto3" json:"silent,omitempty"`                 // workers that it is not to wait for
 	Layout        uint64   `protobuf:"fixed64,4,opt,name=layout,proto3" json:"layout,omitempty"`               // changes when new segments would be placed differently
 	Uploading     []uint64 `protobuf:"varint,5,rep,packed,name=uploading,proto3" json:"uploading,omitempty"`   // the volumes whose uploads succeed, and that take TreeCommit.staged
 	Freeing       bool     `protobuf:"varint,6,opt,name=freeing,proto3" json:"freeing,omitempty"`              // uploads are under way, or have just freed space
-	Recording     bool     `protobuf:"varint,8,opt,name=recording,proto3" json:"recording,omitempty"`          // as in DraftReply
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1144,6 +1144,13 @@ func (x *RenewReply) GetTruncations() []*PendingTruncation {
 	return nil
 }
 
+func (x *RenewReply) GetRecording() bool {
+	if x != nil {
+		return x.Recording
+	}
+	return false
+}
+
 func (x *RenewReply) GetTombstones() []uint64 {
 	if x != nil {
 		return x.Tombstones
@@ -1175,13 +1182,6 @@ func (x *RenewReply) GetUploading() []uint64 {
 func (x *RenewReply) GetFreeing() bool {
 	if x != nil {
 		return x.Freeing
-	}
-	return false
-}
-
-func (x *RenewReply) GetRecording() bool {
-	if x != nil {
-		return x.Recording
 	}
 	return false
 }
@@ -2013,15 +2013,15 @@ const file_tree_proto_rawDesc = "" +
 	"\n" +
 	"RenewReply\x12\x18\n" +
 	"\aexpired\x18\x01 \x01(\bR\aexpired\x12@\n" +
-	"\vtruncations\x18\a \x03(\v2\x1e.millrace.v1.PendingTruncationR\vtruncations\x12\x1e\n" +
+	"\vtruncations\x18\a \x03(\v2\x1e.millrace.v1.PendingTruncationR\vtruncations\x12\x1c\n" +
+	"\trecording\x18\b \x01(\bR\trecording\x12\x1e\n" +
 	"\n" +
 	"tombstones\x18\x02 \x03(\x04R\n" +
 	"tombstones\x12\x16\n" +
 	"\x06silent\x18\x03 \x03(\tR\x06silent\x12\x16\n" +
 	"\x06layout\x18\x04 \x01(\x06R\x06layout\x12\x1c\n" +
 	"\tuploading\x18\x05 \x03(\x04R\tuploading\x12\x18\n" +
-	"\afreeing\x18\x06 \x01(\bR\afreeing\x12\x1c\n" +
-	"\trecording\x18\b \x01(\bR\trecording\"k\n" +
+	"\afreeing\x18\x06 \x01(\bR\afreeing\"k\n" +
 	"\x11PendingTruncation\x12\x16\n" +
 	"\x06volume\x18\x01 \x01(\x04R\x06volume\x12\x14\n" +
 	"\x05inode\x18\x02 \x01(\x04R\x05inode\x12\x0e\n" +

@@ -471,6 +471,7 @@ type OpenWriteReply struct {
 	ValidMs       int64                  `protobuf:"varint,2,opt,name=valid_ms,json=validMs,proto3" json:"valid_ms,omitempty"`
 	MountId       uint64                 `protobuf:"varint,3,opt,name=mount_id,json=mountId,proto3" json:"mount_id,omitempty"` // of the under-store that the path is in
 	TreeTag       []byte                 `protobuf:"bytes,4,opt,name=tree_tag,json=treeTag,proto3" json:"tree_tag,omitempty"`  // with through: the tag by which the cluster shows the version of entry, if it is another
+	Recording     bool                   `protobuf:"varint,5,opt,name=recording,proto3" json:"recording,omitempty"`            // as in DraftReply, and the path is in a tree
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -531,6 +532,13 @@ func (x *OpenWriteReply) GetTreeTag() []byte {
 		return x.TreeTag
 	}
 	return nil
+}
+
+func (x *OpenWriteReply) GetRecording() bool {
+	if x != nil {
+		return x.Recording
+	}
+	return false
 }
 
 type UnreserveRequest struct {
@@ -1206,12 +1214,13 @@ const file_write_proto_rawDesc = "" +
 	"\n" +
 	"seen_index\x18\x04 \x01(\x04R\tseenIndex\x12\x18\n" +
 	"\athrough\x18\x05 \x01(\bR\athrough\x12\x12\n" +
-	"\x04user\x18\x06 \x01(\tR\x04user\"\x8b\x01\n" +
+	"\x04user\x18\x06 \x01(\tR\x04user\"\xa9\x01\n" +
 	"\x0eOpenWriteReply\x12(\n" +
 	"\x05entry\x18\x01 \x01(\v2\x12.millrace.v1.EntryR\x05entry\x12\x19\n" +
 	"\bvalid_ms\x18\x02 \x01(\x03R\avalidMs\x12\x19\n" +
 	"\bmount_id\x18\x03 \x01(\x04R\amountId\x12\x19\n" +
-	"\btree_tag\x18\x04 \x01(\fR\atreeTag\">\n" +
+	"\btree_tag\x18\x04 \x01(\fR\atreeTag\x12\x1c\n" +
+	"\trecording\x18\x05 \x01(\bR\trecording\">\n" +
 	"\x10UnreserveRequest\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\fR\x04path\x12\x16\n" +
 	"\x06holder\x18\x02 \x01(\tR\x06holder\"\x10\n" +

@@ -77,6 +77,7 @@ func (t *Trees) run(ctx context.Context) {
 func (t *Trees) renew(ctx context.Context) error {
 	return t.session.Renew(ctx, func(ctx context.Context, cc *grpc.ClientConn, id uint64) (bool, error) {
 		reply, err := api.NewSessionServiceClient(cc).Renew(ctx, &api.RenewRequest{Session: id, Open: t.open.list()})
+		t.c.writers.noteRecording(reply.GetRecording())
 		t.reviewTruncations(reply.GetTruncations())
 		return reply.GetExpired(), err
 	})

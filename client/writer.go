@@ -44,6 +44,7 @@ type Writer struct {
 	path       string
 	o          WriteOptions
 	held       *Entry     // by the session; may be nil
+	inTree     bool       // the open has said so, and nothing was committed since
 	treeTag    string     // see OpenWriteReply
 	attr       AttrChange // for the next commit
 	baseLength int64      // of the entry if the draft begins with its bytes, else 0

@@ -178,7 +178,7 @@ func (w *Writer) rebase(e *Entry) {
 	w.setEntry(e)
 	w.o.Exclusive, w.o.IfVersion, w.treeTag, w.attr = false, "", "", AttrChange{}
 	w.number, w.baseLength, w.depends, w.changed = 0, e.Size, true, false
-	w.appended, w.edited, w.refused, w.jumps = false, false, false, 0
+	w.appended, w.edited, w.refused, w.inTree, w.jumps = false, false, false, false, 0
 	w.size.Store(e.Size) // an append may have gone behind those of others
 }
 
@@ -333,7 +333,7 @@ func (w *Writer) keep(ctx context.Context) {
 	if d := w.draft.Load(); d != nil {
 		ctx, cancel := context.WithCancel(ctx)
 		defer cancel()
-		defer context.AfterFunc(w.life, cancel)()
+		defer context.AfterFunc(w.life, cancel)() //nolint:contextcheck // it ends with both
 		d.keep(ctx)
 	}
 	if r := w.reserved.Load(); r != nil {

@@ -94,18 +94,24 @@ func (d *draft) ref(saved uint64) *api.DraftRef {
 // ask repeats a request until it is done, has failed for good, or the worker has not
 // answered for Config.RetryFor.
 func (d *draft) ask(ctx context.Context, r *api.DraftRequest, data []byte) (*api.DraftReply, error) {
-	reply, _, err := d.askOrMove(ctx, r, data, false)
+	reply, _, err := d.askOrMove(ctx, r, data, mobility{})
 	return reply, err
 }
 
-// askOrMove is ask. For a draft that is movable, it returns at the first error that a failover may mend.
-func (d *draft) askOrMove(ctx context.Context, r *api.DraftRequest, data []byte, movable bool) (_ *api.DraftReply, moves bool, _ error) {
+// mobility says when a draft takes another worker.
+type mobility struct {
+	failsOver bool // when a request fails
+	leaves    bool // when its own drains or is silent
+}
+
+// askOrMove is ask. For a draft that has some mobility, it returns at the first error that a failover may mend.
+func (d *draft) askOrMove(ctx context.Context, r *api.DraftRequest, data []byte, m mobility) (_ *api.DraftReply, moves bool, _ error) {
 	timeout := d.c.workerTimeout()
 	var backoff retry.Backoff
 	d.unreachable.Store(false)
 	for until := time.Now().Add(timeout); ; {
 		// The worker gives a commit up before this client does.
-		reply, err := d.try(ctx, r, data, limits{until, until.Add(-timeout / 4), movable})
+		reply, err := d.try(ctx, r, data, limits{until, until.Add(-timeout / 4), m.leaves})
 		if reply.GetOutgrown() && d.outgrown != nil {
 			d.outgrown.Store(true)
 		}
@@ -114,10 +120,10 @@ func (d *draft) askOrMove(ctx context.Context, r *api.DraftRequest, data []byte,
 		}
 		switch {
 		case err == nil && !reply.GetPending():
-			return reply, movable && reply.GetLost(), failureOf(reply)
+			return reply, m.failsOver && reply.GetLost(), failureOf(reply)
 		case err != nil && !route.Retryable(err):
 			return reply, false, err
-		case movable && ctx.Err() == nil && d.shouldMove(err, until):
+		case m.failsOver && ctx.Err() == nil && d.shouldMove(m, err, until):
 			return nil, true, cmp.Or(err, errLeft)
 		case err == nil:
 			until = time.Now().Add(timeout)
@@ -130,12 +136,12 @@ func (d *draft) askOrMove(ctx context.Context, r *api.DraftRequest, data []byte,
 }
 
 // shouldMove follows a request that has failed, or for nil is pending.
-func (d *draft) shouldMove(err error, until time.Time) bool {
+func (d *draft) shouldMove(m mobility, err error, until time.Time) bool {
 	switch at := d.worker.Load(); {
 	case at == nil:
 		return false
 	case err == nil, errors.Is(err, errs.Busy), errors.Is(err, errs.Throttled):
-		return d.c.router.ShouldLeave(*at)
+		return m.leaves && d.c.router.ShouldLeave(*at)
 	default:
 		return time.Now().Before(until) || d.c.router.HasOther(*at)
 	}
@@ -153,19 +159,22 @@ func (d *draft) giveUp(why error) error {
 	return errs.E(errs.Unavailable, "", "", fmt.Errorf("the worker that takes the file has not answered for %v: %w", d.c.workerTimeout(), why))
 }
 
-// tell sends a request once, if a worker may have the draft.
-func (d *draft) tell(ctx context.Context, op api.DraftOp, save bool) {
-	if d.worker.Load() != nil {
-		r := &api.DraftRequest{Op: op, Id: d.id, MountId: d.mount, Path: []byte(d.path), Ref: d.ref(0), Save: save}
-		_, _ = d.try(ctx, r, nil, within(tellFor)) // a draft outlasts many KEEPs, and expires without a DISCARD
+// tell sends a request once, if a worker may have the draft. It is false if that has not answered, which does
+// little harm: a draft outlasts many KEEPs, and expires without a DISCARD.
+func (d *draft) tell(ctx context.Context, op api.DraftOp, save bool) bool {
+	if d.worker.Load() == nil {
+		return true
 	}
+	r := &api.DraftRequest{Op: op, Id: d.id, MountId: d.mount, Path: []byte(d.path), Ref: d.ref(0), Save: save}
+	_, err := d.try(ctx, r, nil, within(tellFor))
+	return err == nil
 }
 
 // limits say how long the answer to a request is waited for.
 type limits struct {
-	until   time.Time
-	wanted  time.Time // of a commit: until when the worker is to try
-	movable bool      // only until the draft should leave its worker
+	until  time.Time
+	wanted time.Time // of a commit: until when the worker is to try
+	leaves bool      // only until the draft should leave its worker
 }
 
 func within(d time.Duration) limits { return limits{until: time.Now().Add(d)} }
@@ -197,7 +206,7 @@ func (d *draft) try(ctx context.Context, r *api.DraftRequest, data []byte, l lim
 	if err != nil {
 		return nil, err
 	}
-	if l.movable {
+	if l.leaves {
 		defer d.watch(ctx, x.ID(), cancel)()
 	}
 	if r.GetCommit() != nil {

@@ -1,12 +1,10 @@
 package client
 
 import (
-	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
 	"math"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -16,7 +14,6 @@ import (
 	"millrace/api"
 	"millrace/block"
 	"millrace/client/internal/retry"
-	"millrace/client/internal/route"
 	"millrace/client/internal/writebuf"
 	"millrace/internal/errs"
 )
@@ -45,7 +42,9 @@ type failover struct {
 	bound     bool      // to its worker, for good
 	broken    error     // why the current attempt has ended; nil if it has not
 	mayHave   bool      // a savepoint
-	recording bool      // see DraftReply, before its first request
+	recording bool      // see DraftReply, at commitAt
+	inTree    bool      // surely
+	stayUntil time.Time // no other worker has taken it, so it does not leave its own before
 	commitAt  time.Time // when a commit was first sent whose outcome is not known; else zero
 	committed bool      // by an earlier attempt
 }
@@ -59,7 +58,7 @@ type slot struct {
 func (w *Writer) newFailover() *failover {
 	s := w.c.writers
 	f := &failover{c: w.c, slot: s.takeSlot(), journal: s.journals.NewJournal(w.user), bound: w.o.Through}
-	_, f.recording = s.recording.Load(w.mount)
+	f.inTree = w.inTree || w.inode != 0 || w.Entry() != nil && w.Entry().Inode() != nil
 	f.current.Store(&draft{c: w.c, id: rand.Text(), mount: w.mount, path: w.path, outgrown: &w.outgrown, slot: f.slot})
 	return f
 }
@@ -142,19 +141,17 @@ func (f *failover) send(ctx context.Context, r *api.DraftRequest, data []byte) (
 	d, op := f.current.Load(), r.GetOp()
 	r.Ref, f.mayHave = d.ref(f.saved), f.mayHave || r.GetSave() || op == api.DraftOp_DRAFT_OP_SAVE
 	if op == api.DraftOp_DRAFT_OP_COMMIT {
-		data = f.prepareCommit(r.GetCommit(), data)
+		data = f.prepareCommit(r, data)
 	}
-	reply, moves, err := d.askOrMove(ctx, r, data, !f.bound)
+	reply, moves, err := d.askOrMove(ctx, r, data, mobility{!f.bound, f.mayLeave()})
 	if moves {
 		f.broken = err
 	}
 	if err != nil {
 		return reply, err
 	}
-	if reply.GetRecording() && !f.recording {
-		f.c.writers.recording.Store(d.mount, nil)
-	}
-	if op != api.DraftOp_DRAFT_OP_READ {
+	f.c.writers.noteRecording(reply.GetRecording() || reply.GetSaved() > 0)
+	if f.inTree = f.inTree || reply.GetResumable(); op != api.DraftOp_DRAFT_OP_READ {
 		f.bound = f.bound || !reply.GetResumable()
 	}
 	f.saved = max(f.saved, reply.GetSaved())
@@ -163,19 +160,29 @@ func (f *failover) send(ctx context.Context, r *api.DraftRequest, data []byte) (
 
 // prepareCommit returns the data that a commit still needs. If the masters may have no record of an
 // earlier one, they compare versions instead.
-func (f *failover) prepareCommit(c *api.DraftCommit, data []byte) []byte {
+func (f *failover) prepareCommit(r *api.DraftRequest, data []byte) []byte {
 	if f.current.Load().attempt > 0 {
-		c.Repeated = !f.commitAt.IsZero() && (!f.recording || time.Since(f.commitAt) > recordedFor)
+		r.Commit.Repeated = f.mayBeUnrecorded()
 	}
-	if f.commitAt = cmp.Or(f.commitAt, time.Now().Round(0)); f.committed { // the wall clock also runs while a host is suspended
+	if f.commitAt.IsZero() {
+		f.commitAt = time.Now().Round(0)                                                       // the wall clock also runs while a host is suspended
+		f.recording = f.c.writers.recording.Load() && (f.inTree || !r.GetCommit().GetStrict()) // write=through records nothing
+	}
+	if f.committed {
 		return nil
 	}
 	return data
 }
 
+func (f *failover) mayBeUnrecorded() bool {
+	return !f.commitAt.IsZero() && (!f.recording || time.Since(f.commitAt) > recordedFor)
+}
+
+func (f *failover) mayLeave() bool { return !f.bound && time.Now().After(f.stayUntil) }
+
 // catchUp sees to it that there is an attempt with all changes.
 func (f *failover) catchUp(ctx context.Context) error {
-	if at := f.current.Load().worker.Load(); f.broken != nil || !f.bound && at != nil && f.c.router.ShouldLeave(*at) {
+	if at := f.current.Load().worker.Load(); f.broken != nil || f.mayLeave() && at != nil && f.c.router.ShouldLeave(*at) {
 		if err := f.resume(ctx); err != nil {
 			return err
 		}
@@ -191,53 +198,6 @@ func (f *failover) catchUp(ctx context.Context) error {
 		f.taken = c.Number
 	}
 	return nil
-}
-
-// resume begins another attempt. If the cluster refuses that, the draft is bound to the current one.
-func (f *failover) resume(ctx context.Context) error {
-	old, until := f.current.Load(), time.Now().Add(f.c.workerTimeout())
-	var failed []block.WorkerID
-	if at := old.worker.Load(); at != nil && old.silent {
-		failed = append(failed, *at)
-	}
-	f.broken = cmp.Or(f.broken, errLeft)
-	old.unreachable.Store(false)
-	for backoff := (retry.Backoff{}); ; {
-		next, reply, err := f.tryResume(ctx, &failed, until)
-		switch {
-		case err == nil && len(reply.GetFailure()) == 0:
-			f.current.Store(next)
-			f.broken, f.saved, f.taken, f.committed = nil, reply.GetSaved(), reply.GetSaved(), reply.GetCommitted()
-			f.c.tasks.try(func(ctx context.Context) { old.tell(ctx, api.DraftOp_DRAFT_OP_DISCARD, false) }) // else it expires
-			return nil
-		case err == nil && !reply.GetLost(), err != nil && !route.Retryable(err):
-			f.broken, f.bound = nil, true
-			return nil
-		case !backoff.Wait(ctx, nil):
-			return ctx.Err()
-		case time.Now().After(until):
-			return old.giveUp(cmp.Or(err, failureOf(reply)))
-		}
-	}
-}
-
-// tryResume asks one worker, and adds it to those that have failed. When all have, it starts over.
-func (f *failover) tryResume(ctx context.Context, failed *[]block.WorkerID, until time.Time) (*draft, *api.DraftReply, error) {
-	old := f.current.Load()
-	x, err := f.c.router.WorkerToResume(ctx, old.placedBy(), *failed)
-	if err != nil {
-		return nil, nil, err
-	}
-	if slices.Contains(*failed, x.ID()) {
-		*failed = nil
-	}
-	*failed, f.attempts = append(*failed, x.ID()), f.attempts+1
-	next := &draft{c: f.c, id: old.id, mount: old.mount, path: old.path, outgrown: old.outgrown, slot: f.slot, attempt: f.attempts}
-	next.worker.Store(new(x.ID()))
-	r := f.request(api.DraftOp_DRAFT_OP_RESUME, f.last.GetNumber())
-	r.Ref = next.ref(f.saved)
-	reply, err := next.try(ctx, r, nil, limits{until: until, movable: true})
-	return next, reply, err
 }
 
 // keep tells the worker that the writer is still there. An idle draft is also saved, and leaves a worker that fails or drains.
@@ -264,7 +224,12 @@ func (f *failover) discard(ctx context.Context) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.bound = true
-	f.current.Load().tell(context.WithoutCancel(ctx), api.DraftOp_DRAFT_OP_DISCARD, f.mayHave || f.saved > 0)
+	ctx, d, saved := context.WithoutCancel(ctx), f.current.Load(), f.mayHave || f.saved > 0
+	if told := d.tell(ctx, api.DraftOp_DRAFT_OP_DISCARD, saved); saved && (!told || d.attempt < f.attempts) {
+		if id, err := f.choose(ctx, &search{failed: []block.WorkerID{*d.worker.Load()}}); err == nil {
+			f.nextAttempt(id).tell(ctx, api.DraftOp_DRAFT_OP_DISCARD, true)
+		}
+	}
 }
 
 // end gives back the memory and the slot.

@@ -122,7 +122,8 @@ func (w *Writer) look(ctx context.Context) error {
 	}
 	e, reply, err := w.c.awaitOpenWrite(ctx, w.path, &api.OpenWriteRequest{Holder: holder, User: w.user, Fresh: fresh, Through: w.o.Through})
 	w.entry.Store(e)
-	w.treeTag = string(reply.GetTreeTag())
+	w.treeTag, w.inTree = string(reply.GetTreeTag()), reply.GetRecording()
+	w.c.writers.noteRecording(reply.GetRecording())
 	switch {
 	case err != nil:
 		return err

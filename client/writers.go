@@ -9,6 +9,7 @@ import (
 	"os"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -43,7 +44,7 @@ type writers struct {
 	slots          *fairshare.Slots // one for each of open
 	buffers, large *writebuf.Pool
 	journals       writebuf.Budget
-	recording      sync.Map // the IDs of the mounts for which a worker has reported DraftReply.recording
+	recording      atomic.Bool // see DraftReply
 
 	mu   sync.Mutex
 	open map[*Writer]struct{}
@@ -93,6 +94,8 @@ func (s *writers) leave(w *Writer) {
 		s.slots.Release(w.user)
 	}
 }
+
+func (s *writers) noteRecording(reported bool) { s.recording.CompareAndSwap(false, reported) }
 
 // takeSlot returns the slot for a new draft.
 func (s *writers) takeSlot() slot {

@@ -15,6 +15,8 @@ import (
 const (
 	// DraftTTL is for how long a record outlasts its last use.
 	DraftTTL = time.Hour
+	// The length of a slot, which nobody else must be able to guess.
+	minSlot, maxSlot = 16, 64
 	// maxSaved bounds the extents that one commit takes from its savepoint.
 	maxSaved = 1 << 20
 )
@@ -27,7 +29,7 @@ func draftKey(slot string) string { return key(drafts) + slot }
 // Draft returns the record of a draft, which is new if it has none. It refuses an attempt that is fenced, or that
 // relies on a savepoint which is gone.
 func (t *Tx) Draft(volume uint64, ref *api.DraftRef) (*api.TreeDraft, error) {
-	if len(ref.GetSlot()) > maxID || ref.GetSequence() == 0 {
+	if n := len(ref.GetSlot()); n < minSlot || n > maxSlot || ref.GetSequence() == 0 {
 		return nil, errs.Errorf(errs.Invalid, "the reference to the draft is not valid")
 	}
 	d := load[api.TreeDraft](t, draftKey(ref.GetSlot()))

@@ -120,6 +120,8 @@ func opOf(change proto.Message) *api.TreeOp {
 		op.Change = &api.TreeOp_Encode{Encode: c}
 	case *api.TreeWriterStep:
 		op.Change = &api.TreeOp_WriterStep{WriterStep: c}
+	case *api.TreeDraftStep:
+		op.Change = &api.TreeOp_DraftStep{DraftStep: c}
 	case *api.TreeRange:
 		op.Change = &api.TreeOp_Range{Range: c}
 	case *api.TreeBackup:
@@ -243,7 +245,7 @@ func (f *fixture) bytesOf(s block.Span) []byte {
 func (f *fixture) compaction(from uint64) *api.TreeSegments {
 	op := &api.TreeSegments{}
 	for content, s := range f.SpansIn(from, 0, 0) {
-		op.Moves = append(op.Moves, &api.TreeMove{Content: content, From: from, To: f.extent(s.Offset, string(f.bytesOf(s)))})
+		op.Moves = append(op.Moves, &api.TreeMove{Content: content, From: from, Was: wire.FromSpan(s), To: f.extent(s.Offset, string(f.bytesOf(s)))})
 	}
 	op.Synced = f.synced(append([]string{worker}, f.secondaries...)...)
 	return op
@@ -283,6 +285,9 @@ func (f *fixture) checkInvariants() {
 	for _, id := range f.Removals(0) {
 		d.needed[id] = true
 		d.users[id]++
+	}
+	for _, value := range f.scan(key(drafts), "") {
+		d.needed[decode[api.TreeDraft](f.Tx, value).GetContent()] = true
 	}
 	f.checkExtents(d)
 	f.checkSegments(d)

@@ -94,7 +94,7 @@ func writersLeft(st *client.Status, ids []string) (left error) {
 		case !slices.Contains(ids, w.ID) || w.State == "lost":
 		case w.OpenFiles > 0:
 			left = errors.Join(left, fmt.Errorf("worker %s still has %s open for writing", w.ID, text.Plural(w.OpenFiles, "file", "files")))
-		case w.TakesWrites:
+		case w.TakesWrites && w.State != "suspect":
 			left = errors.Join(left, fmt.Errorf("worker %s has not confirmed its drain", w.ID))
 		}
 	}

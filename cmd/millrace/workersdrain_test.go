@@ -28,3 +28,20 @@ func TestReplicasLeft(t *testing.T) {
 		}
 	}
 }
+
+func TestWritersLeft(t *testing.T) {
+	st := &client.Status{Workers: []client.WorkerStatus{
+		{ID: "done", State: "draining"},
+		{ID: "dead", State: "lost", OpenFiles: 1, TakesWrites: true},
+		{ID: "busy", State: "draining", OpenFiles: 2},
+		{ID: "unaware", State: "draining", TakesWrites: true},
+	}}
+	if err := writersLeft(st, []string{"done", "dead"}); err != nil {
+		t.Error(err)
+	}
+	for id, want := range map[string]string{"busy": "2 files open", "unaware": "not confirmed"} {
+		if err := writersLeft(st, []string{id}); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%s: %v, want %q", id, err, want)
+		}
+	}
+}

@@ -51,7 +51,9 @@ func (r *replicated) loseWorker(t *testing.T, copies int, pause bool) {
 	goOn, cutOff := startCheckpointers(t, near+"/scratch/near"), startCheckpointers(t, far+"/scratch/far")
 	goOn.advance(t)
 	cutOff.advance(t)
-	doomed := rewrite(t, fmt.Sprint(far, "/scratch/before/2-", ownSegment), content("doomed", ownSegment))
+	name := fmt.Sprint("/scratch/before/2-", ownSegment)
+	r.files[name] = content("rewritten", ownSegment)
+	rewritten := rewrite(t, far+name, r.files[name])
 	if pause {
 		must.OK(t, lost.Pause())
 	} else {
@@ -67,17 +69,11 @@ func (r *replicated) loseWorker(t *testing.T, copies int, pause bool) {
 	t.Logf("those whose primary lives went on after %v", time.Since(began))
 	must.OK(t, goOn.stop())
 
-	cutOff.stopping.Store(true)
-	wantError(t, doomed.Close(), unix.EIO)
-	_ = cutOff.stop() // those that had nothing on the worker may have gone on
-	t.Logf("the others had their answers after %v", time.Since(began))
-	for _, err := range cutOff.errs {
-		if err != nil {
-			wantError(t, err, unix.EIO)
-		}
-	}
+	cutOff.advance(t)
+	must.OK(t, errors.Join(rewritten.Close(), cutOff.stop()))
+	t.Logf("the others went on after %v", time.Since(began))
 	if pause {
-		r.awaitExpiry(t) // until then it may still commit
+		r.awaitExpiry(t)
 		must.OK(t, lost.Resume())
 	}
 	r.adopt(t, goOn)
@@ -263,11 +259,10 @@ func TestCopiesFenceAPausedPrimary(t *testing.T) {
 	r.awaitExpiry(t)
 	r.put(t, far, "/scratch/f", onePut)
 	must.OK(t, paused.Resume())
-	for _, f := range []*client.Writer{synced, late} {
-		if err := f.Close(); err == nil {
-			t.Error("a close succeeded")
-		}
-	}
+	r.verify(t)
+	must.OK(t, errors.Join(synced.Close(), late.Close()))
+	r.files["/scratch/synced"] = append(r.files["/scratch/synced"], content("more", ownSegment)...)
+	r.files["/scratch/f"] = content("late", ownSegment)
 	r.verify(t)
 	awaitDeleted(t, uncommitted)
 	r.fill(t, "after")

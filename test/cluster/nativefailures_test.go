@@ -223,8 +223,8 @@ func TestNativeLosesAWorker(t *testing.T) {
 	}))
 	n.refuses(t, "only copy", "workers", "forget", id.ID)
 	launch(t, lost)
-	wantError(t, f.Close(), unix.EIO)
-	wantFile(t, dir+"f", old)
+	must.OK(t, f.Close())
+	wantFile(t, dir+"f", next)
 	wantFile(t, dir+"closed", old)
 }
 
@@ -250,12 +250,9 @@ func TestNativeFencesAPausedWorker(t *testing.T) {
 	n.awaitExpiry(t)
 	must.OK(t, writeWhole(bounded(t), far, "/scratch/f", theirs))
 	must.OK(t, paused.Resume())
-	if err := f.Close(); err == nil {
-		t.Error("the close succeeded")
-	} else {
-		t.Log(err)
-	}
 	wantPath(t, near, "/scratch/f", theirs)
+	must.OK(t, f.Close())
+	wantPath(t, far, "/scratch/f", late)
 	awaitDeleted(t, segments)
 	must.OK(t, writeWhole(bounded(t), near, "/scratch/g", late))
 	wantPath(t, far, "/scratch/g", late)
@@ -370,8 +367,7 @@ func TestNativeIsRestored(t *testing.T) {
 	_, err := os.ReadFile(dir + "f")
 	wantError(t, err, os.ErrNotExist)
 	before.check(t)
-	// The worker's first write may go to a segment of the lost session.
-	must.OK(t, harness.Until(bounded(t), func() error { return os.WriteFile(dir+"f", content("new", onePut), 0o644) }))
+	putFile(t, dir+"f", content("new", onePut))
 	wantFile(t, dir+"f", content("new", onePut))
 	must.OK(t, appendLine(dir+"link", logLine(9, 0)))
 	before.check(t)

@@ -115,7 +115,7 @@ func (s *Server) Renew(ctx context.Context, r *api.RenewRequest) (*api.RenewRepl
 	if len(r.GetOpen()) > session.MaxOpen {
 		return nil, errs.Errorf(errs.Invalid, "a session may name up to %d open inodes and contents", session.MaxOpen)
 	}
-	id, reply, recording := r.GetSession(), &api.RenewReply{}, s.Raft.State().Uses(feature.Savepoints)
+	id, reply := r.GetSession(), &api.RenewReply{Recording: s.Raft.State().Uses(feature.Savepoints)}
 	return reply, s.read(ctx, func(t *tree.Tx) error {
 		if reply.Expired = t.Session(id) == nil || isOthers(t, authz.CallerOf(ctx), id); reply.GetExpired() {
 			return nil
@@ -124,7 +124,6 @@ func (s *Server) Renew(ctx context.Context, r *api.RenewRequest) (*api.RenewRepl
 		reply.Truncations = t.TruncationsOf(id)
 		if worker := t.Session(id).GetWorker(); worker != "" {
 			reply.Tombstones = t.Tombstones(worker, maxTombstones)
-			reply.Recording = recording
 			s.use.noteDrafts(r.GetDisk().GetWriting(), s.Clock.Now())
 			s.Uploader.Hear(t, r.GetDisk(), reply)
 			s.Upkeep.Hear(worker, r.GetDisk(), reply)

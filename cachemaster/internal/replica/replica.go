@@ -77,7 +77,8 @@ func (r *Replica) Apply(ctx context.Context, c fsm.Command) (fsm.Result, error) 
 // ApplyTree commits a change of the trees. That they have refused it is a result, and no error.
 // While the disk is full, nothing may be added to them.
 func (r *Replica) ApplyTree(ctx context.Context, op *api.TreeOp) (*api.TreeResult, error) {
-	if op.GetMake() != nil || op.GetLink() != nil || op.GetRange().GetSource() != 0 || len(op.GetCommit().GetExtents()) > 0 || op.GetSnapshot().GetAdd() != nil {
+	if op.GetMake() != nil || op.GetLink() != nil || op.GetRange().GetSource() != 0 || len(op.GetCommit().GetExtents())+len(op.GetDraftStep().GetExtents()) > 0 ||
+		op.GetSnapshot().GetAdd() != nil {
 		if err := r.Node.CheckSpace(); err != nil {
 			return nil, err
 		}

@@ -262,6 +262,9 @@ func (d *draft) propose(ctx context.Context, r Request) (*api.TreeChangeReply, e
 		if err := d.finishStaging(ctx, r); err != nil {
 			return nil, err
 		}
+		if copies, _ := ufs.ParseCopies(r.Mount.GetOptions()); copies == 1 && r.isResumed() && !d.reachesSaved(ctx) {
+			return &api.TreeChangeReply{Degraded: true}, nil
+		}
 		var asked bool
 		reply, err := d.s.commitBatch(ctx, d.batch, func() (*api.TreeCommitRequest, error) {
 			c, err := d.describe(r)

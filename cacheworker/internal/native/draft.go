@@ -23,13 +23,14 @@ const maxSpans = 200_000
 
 // draft is what a writer has changed of a file since its last commit.
 type draft struct {
-	s      *Service
-	id     string
-	user   string // who holds its slot
-	volume uint64
-	origin *api.DraftRef // of its first request; may be nil
-	byPath bool
-	heard  time.Time // of its writer; guarded by Service.mu
+	s       *Service
+	id      string
+	user    string // who holds its slot
+	volume  uint64
+	origin  *api.DraftRef // of its first request; may be nil
+	byPath  bool
+	heard   time.Time     // of its writer; guarded by Service.mu
+	heardIn atomic.Uint64 // the session at that time
 
 	mu      sync.Mutex
 	number  uint64 // of its last change
@@ -77,7 +78,7 @@ func (d *draft) change(ctx context.Context, r Request, data []byte) error {
 		if d.reach = r.GetOffset(); d.reach < d.baseLength(r) { // growing takes nothing from other writers
 			d.cut = new(d.reach)
 		}
-		if d.batch.Bytes() < had && !d.saved.touched.IsZero() {
+		if d.batch.Bytes() < had && d.saved.mayExist() {
 			d.saved.noteCut(d.reach)
 			defer d.beginSaving() // which frees the space
 		}
@@ -194,7 +195,7 @@ func (d *draft) openBase(ctx context.Context, r Request, e block.Extent) *reader
 // discard ends the draft, unless its commit has begun. It reports whether that may leave a savepoint behind.
 func (d *draft) discard() bool {
 	d.mu.Lock()
-	begun, saved := d.ending, !d.saved.touched.IsZero()
+	begun, saved := d.ending, d.saved.mayExist()
 	d.ending = true
 	if d.mu.Unlock(); !begun {
 		d.end(&outcome{err: errLost})

@@ -118,7 +118,7 @@ func (s *Service) discard(ctx context.Context, r Request) error {
 		d.discard()
 	}
 	if r.GetSave() {
-		s.newDraft(r).tell(ctx, api.TreeDraftStep_KIND_DISCARD) // else it expires
+		s.newDraft(r).tell(ctx, api.TreeDraftStep_KIND_DISCARD, 0) // else it expires
 	}
 	return err
 }
@@ -167,6 +167,7 @@ func (s *Service) find(ctx context.Context, r Request, create bool) (*draft, err
 		d.user, s.drafts[d.id] = user, d
 	}
 	d.heard = time.Now()
+	d.heardIn.Store(s.session.Current())
 	return d, nil
 }
 
@@ -177,7 +178,7 @@ func (s *Service) dropIdle(ctx context.Context, after time.Duration) {
 	s.mu.Unlock()
 	for _, d := range idle {
 		if d.discard() && d.byPath && ctx.Err() == nil {
-			d.tell(ctx, api.TreeDraftStep_KIND_DISCARD)
+			d.tell(ctx, api.TreeDraftStep_KIND_DISCARD, d.heardIn.Load()) // unless it is this worker that was cut off
 		}
 	}
 }

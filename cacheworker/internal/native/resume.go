@@ -3,10 +3,10 @@ package native
 import (
 	"context"
 	"errors"
-	"time"
 
 	"millrace/api"
 	"millrace/api/wire"
+	"millrace/block"
 	"millrace/durable/replica"
 	"millrace/internal/errs"
 	"millrace/internal/session"
@@ -32,17 +32,19 @@ func (d *draft) explain(err error) error {
 
 // resume fences the earlier attempts of a draft, and begins one from its savepoint.
 func (s *Service) resume(ctx context.Context, r Request, reply *api.DraftReply) error {
-	found, err := s.stepDraft(ctx, readTimeout, r.Mount.GetId(), &api.TreeDraftStep{Kind: api.TreeDraftStep_KIND_RESUME, Ref: r.GetRef()})
-	switch errs.KindOf(err) {
-	case errs.Unknown, errs.Unsupported, errs.Invalid: // the leader has refused
-		return err
-	default:
-		if err != nil {
-			return attemptError{err}
-		}
+	if err := s.checkSpace(r); err != nil {
+		return attemptError{err}
 	}
 	d, err := s.find(ctx, r, true)
 	if err != nil {
+		return attemptError{err}
+	}
+	found, err := s.stepDraft(ctx, readTimeout, d.step(&api.TreeDraftStep{Kind: api.TreeDraftStep_KIND_RESUME, Ref: r.GetRef()}))
+	if err != nil {
+		d.discard()
+		if kind := errs.KindOf(err); kind == errs.Unknown || kind == errs.Unsupported || kind == errs.Invalid { // the leader has refused
+			return err
+		}
 		return attemptError{err}
 	}
 	d.mu.Lock()
@@ -58,8 +60,43 @@ func (s *Service) resume(ctx context.Context, r Request, reply *api.DraftReply) 
 	for _, e := range found.GetRanges() {
 		d.batch.PutSaved(wire.ToExtent(e))
 	}
-	d.scattered, d.saved.touched = d.number > 0, time.Now()
+	d.scattered = d.number > 0
+	d.saved.touch()
 	d.saved.number.Store(d.number)
 	reply.Saved, reply.Committed = d.number, d.committed
 	return nil
+}
+
+// checkSpace refuses a draft that the disk cannot take. One that may be too full is better than none.
+func (s *Service) checkSpace(r Request) error {
+	if free, _ := s.Node.Store.Free(); r.GetSpare() && free < block.MaxSegment { // a disk that fails has none
+		return errs.NoSpace
+	}
+	return s.Node.CheckDisk()
+}
+
+// reachesSaved reads a byte from each worker that has the only replica of some saved bytes. After a failover the leader
+// may not miss that worker yet, and a commit would replace a good version by one that nobody can read.
+func (d *draft) reachesSaved(ctx context.Context) bool {
+	reached := make(map[string]bool)
+	for span := range d.batch.Within(block.Extent{Length: block.MaxWritten}) {
+		if !span.IsSaved() {
+			continue
+		}
+		for r := d.openSaved(ctx, nil, span.Extent); r.at < r.end; r.at = r.known.GetEnd() {
+			if err := r.locate(); err != nil {
+				return errs.KindOf(err) == errs.Unknown || errors.Is(err, errs.Stale) // the commit gets the leader's answer
+			}
+			for _, e := range r.known.GetExtents() {
+				all := r.known.GetPlaces()[e.GetSegment()].GetReplicas()
+				if len(all) != 1 || reached[all[0].GetWorker()] {
+					continue
+				} else if d.openSaved(ctx, r.known, block.Extent{Offset: e.GetOffset(), Length: 1}).readAll(make([]byte, 1)) != nil {
+					return false
+				}
+				reached[all[0].GetWorker()] = true
+			}
+		}
+	}
+	return true
 }

@@ -33,10 +33,10 @@ type savepoint struct {
 	number  atomic.Uint64 // of the last change that it surely has
 	refused atomic.Bool   // the cluster has members of earlier releases
 	window  atomic.Pointer[window]
+	touched atomic.Pointer[time.Time] // nil if the leader cannot have one
 
-	touched time.Time // zero if the leader cannot have one
-	cut     *int64    // the lowest truncation that it may lack
-	saving  *saving   // the last; may be nil
+	cut    *int64  // the lowest truncation that it may lack
+	saving *saving // the last; may be nil
 }
 
 // saving is one update of a savepoint.
@@ -53,6 +53,10 @@ type window struct {
 	offset int64
 	known  *api.ExtentsReply
 }
+
+func (p *savepoint) touch() { p.touched.Store(new(time.Now())) }
+
+func (p *savepoint) mayExist() bool { return p.touched.Load() != nil }
 
 func (p *savepoint) isRunning() bool { return p.saving != nil && p.saving.running }
 
@@ -93,11 +97,12 @@ func (d *draft) beginSaving() {
 	}
 	fork, spans := d.batch.Fork()
 	s := &saving{done: make(chan struct{}), err: replica.ErrStopping}
-	p.saving, p.touched = s, time.Now()
+	p.saving = s
+	p.touch()
 	s.running = d.s.commits.Start(func() {
 		defer close(s.done)
 		defer fork.Release()
-		d.endSaving(d.s.saveBatch(d.s.commits.Life, d.volume, fork, step), step.GetSavepoint().GetNumber(), spans)
+		d.endSaving(d.saveFork(d.s.commits.Life, fork, step), step.GetSavepoint().GetNumber(), spans)
 	})
 	if !s.running {
 		fork.Release()
@@ -105,13 +110,13 @@ func (d *draft) beginSaving() {
 	}
 }
 
-func (s *Service) saveBatch(ctx context.Context, volume uint64, b *replica.Batch, step *api.TreeDraftStep) error {
+func (d *draft) saveFork(ctx context.Context, b *replica.Batch, step *api.TreeDraftStep) error {
 	return b.Commit(ctx, func(synced []*api.TreeSynced) ([]uint64, error) {
 		step.Synced, step.Extents = synced, nil
 		for span := range b.Within(block.Extent{Length: block.MaxWritten}) {
 			step.Extents = append(step.Extents, wire.FromSpan(span))
 		}
-		reply, err := s.stepDraft(ctx, s.Node.Stall, volume, step)
+		reply, err := d.s.stepDraft(ctx, d.s.Node.Stall, d.step(step))
 		return reply.GetRewrite(), err
 	})
 }
@@ -174,19 +179,23 @@ func (d *draft) keep(ctx context.Context, r Request) error {
 		d.batch.Rotate()
 		d.saveIfAsked(r)
 	}
-	due := !d.saved.touched.IsZero() && time.Since(d.saved.touched) >= touchEvery
-	if d.mu.Unlock(); due && d.tell(ctx, api.TreeDraftStep_KIND_TOUCH) {
-		d.mu.Lock()
-		d.saved.touched = time.Now()
-		d.mu.Unlock()
+	d.mu.Unlock()
+	if last := d.saved.touched.Load(); last != nil && time.Since(*last) >= touchEvery && d.tell(ctx, api.TreeDraftStep_KIND_TOUCH, 0) {
+		d.saved.touch()
 	}
 	return nil
 }
 
-// tell makes a step that no writer waits for, and reports whether it has.
-func (d *draft) tell(ctx context.Context, kind api.TreeDraftStep_Kind) bool {
-	_, err := d.s.stepDraft(ctx, 2*answerWithin, d.volume, &api.TreeDraftStep{Kind: kind, Ref: d.ref()})
+// tell makes a step that no writer waits for, unless the session fence has ended. It reports whether it has.
+func (d *draft) tell(ctx context.Context, kind api.TreeDraftStep_Kind, fence uint64) bool {
+	op := d.step(&api.TreeDraftStep{Kind: kind, Ref: d.ref()})
+	op.Fence = fence
+	_, err := d.s.stepDraft(ctx, 2*answerWithin, op)
 	return err == nil
+}
+
+func (d *draft) step(step *api.TreeDraftStep) *api.TreeOp {
+	return &api.TreeOp{Volume: d.volume, Change: &api.TreeOp_DraftStep{DraftStep: step}}
 }
 
 // readSaved puts the saved bytes into p, which stands for the file from an offset on.
@@ -203,16 +212,16 @@ func (d *draft) readSaved(ctx context.Context, p []byte, off int64) error {
 }
 
 func (d *draft) readSavedRange(ctx context.Context, p []byte, e block.Extent) error {
-	of, w := &api.ExtentsRequest{Volume: d.volume, Draft: d.ref(), Size: block.MaxWritten}, d.saved.window.Load()
+	w := d.saved.window.Load()
 	if start := e.Offset - e.Offset%savedWindow; w == nil || w.offset != start {
-		all := d.s.newReader(ctx, of, nil, block.Extent{Offset: start, Length: savedWindow})
+		all := d.openSaved(ctx, nil, block.Extent{Offset: start, Length: savedWindow})
 		if err := all.locate(); err != nil {
 			return err
 		}
 		w = &window{start, all.known}
 		d.saved.window.Store(w)
 	}
-	r := d.s.newReader(ctx, of, w.known, e)
+	r := d.openSaved(ctx, w.known, e)
 	err := r.readAll(p)
 	if r.known != w.known && e.End() <= w.known.GetEnd() { // the bytes have moved
 		d.saved.window.Store(nil)
@@ -220,11 +229,15 @@ func (d *draft) readSavedRange(ctx context.Context, p []byte, e block.Extent) er
 	return err
 }
 
-func (s *Service) stepDraft(ctx context.Context, timeout time.Duration, volume uint64, step *api.TreeDraftStep) (reply *api.StepDraftReply, err error) {
+func (d *draft) openSaved(ctx context.Context, known *api.ExtentsReply, e block.Extent) *reader {
+	return d.s.newReader(ctx, &api.ExtentsRequest{Volume: d.volume, Draft: d.ref(), Size: block.MaxWritten}, known, e)
+}
+
+func (s *Service) stepDraft(ctx context.Context, timeout time.Duration, op *api.TreeOp) (reply *api.StepDraftReply, err error) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	err = s.session.Change(ctx, func(ctx context.Context, cc *grpc.ClientConn, stamp session.Stamp) (_ bool, err error) {
-		op := &api.TreeOp{Volume: volume, Stamp: wire.FromStamp(stamp), Change: &api.TreeOp_DraftStep{DraftStep: step}}
+		op.Stamp = wire.FromStamp(stamp)
 		reply, err = api.NewSegmentServiceClient(cc).StepDraft(ctx, &api.StepDraftRequest{Op: op})
 		return reply.GetExpired(), err
 	})

@@ -38,7 +38,7 @@ type staging struct {
 	transfer *sender.Transfer
 	upload   *sender.Multipart // nil before it has begun
 	release  func()            // of the under-store
-	saved    bool              // the draft may have a savepoint
+	unfreed  []*api.ByteRange  // parts that were sent, and that the savepoint may still have
 
 	busy   chan struct{}
 	err    error
@@ -53,7 +53,7 @@ func (d *draft) size(r Request) int64 { return max(d.reach, d.baseLength(r)) }
 // outgrow has the draft staged if it can be, and reports whether it is.
 func (d *draft) outgrow(r Request) bool {
 	if d.staging == nil && d.size(r) >= minStaged && !r.GetHold() && ufskind.Of(r.Mount.GetUri()).S3API && d.s.space.isUploading(d.volume) {
-		d.staging, d.shortage = &staging{busy: make(chan struct{}), release: func() {}, saved: !d.saved.touched.IsZero()}, shortage{}
+		d.staging, d.shortage = &staging{busy: make(chan struct{}), release: func() {}}, shortage{}
 		d.staging.life, d.staging.transfer = d.s.sender.NewTransfer(d.s.commits.Life)
 		close(d.staging.busy)
 		d.s.space.outgrown.Store(d.staging, r.GetInode())
@@ -119,13 +119,16 @@ func (d *draft) sendFinishedParts(ctx context.Context, r Request) error {
 	if err := u.Send(ctx, maps.All(parts)); err != nil {
 		return cmp.Or(context.Cause(ctx), err)
 	}
-	step := &api.TreeDraftStep{Kind: api.TreeDraftStep_KIND_SPILL, Ref: d.ref()}
+	step := &api.TreeDraftStep{Kind: api.TreeDraftStep_KIND_SPILL, Ref: d.ref(), Holes: d.staging.unfreed}
+	d.staging.unfreed = nil
 	for _, e := range parts {
 		d.batch.Punch(e)
 		step.Holes = append(step.Holes, wire.FromExtent(e))
 	}
-	if d.batch.Trim(); d.staging.saved {
-		_, _ = d.s.stepDraft(ctx, d.s.Node.Stall, d.volume, step) // else the commit frees these bytes
+	if d.batch.Trim(); d.saved.mayExist() {
+		if _, err := d.s.stepDraft(ctx, d.s.Node.Stall, d.step(step)); err != nil {
+			d.staging.unfreed = step.GetHoles()
+		}
 	}
 	return nil
 }

@@ -47,6 +47,12 @@ func (r *Router) ShouldLeave(id block.WorkerID) bool {
 	return m != nil && m.members[id].state != "live" && r.HasOther(id)
 }
 
+// IsDraining reports whether a worker drains, and is up.
+func (r *Router) IsDraining(id block.WorkerID) bool {
+	m, _ := r.members.now()
+	return m != nil && m.members[id].state == "draining"
+}
+
 // HasOther reports whether the masters know another live worker.
 func (r *Router) HasOther(id block.WorkerID) bool {
 	m, _ := r.members.now()
