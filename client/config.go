@@ -46,6 +46,8 @@ type Config struct {
 	MasterSilence size.Duration `toml:"master_silence"`
 	// RetryFor is how long a call is repeated while no leader answers it.
 	RetryFor size.Duration `toml:"retry_for"`
+	// WriteRetryFor is how long a writer waits for a worker, if that is longer than RetryFor.
+	WriteRetryFor size.Duration `toml:"-"`
 	// ReadTimeout is how long a worker may take for one request.
 	ReadTimeout size.Duration `toml:"read_timeout"`
 	// ReadRetryFor is how long a read is repeated while no worker can serve

@@ -85,7 +85,9 @@ func (w *Writer) endDraft() {
 	}
 }
 
-func (c *Client) workerTimeout() time.Duration { return max(c.cfg.RetryFor.Std(), minWorkerTimeout) }
+func (c *Client) workerTimeout() time.Duration {
+	return max(c.cfg.RetryFor.Std(), c.cfg.WriteRetryFor.Std(), minWorkerTimeout)
+}
 
 func (d *draft) ref(saved uint64) *api.DraftRef {
 	return &api.DraftRef{Slot: d.slot.id, Sequence: d.slot.sequence, Attempt: d.attempt, Saved: saved}

@@ -135,6 +135,7 @@ func (a *app) dial(cmd *cobra.Command, toChange bool, args []*string) (*client.C
 		log = a.logger(s)
 	}
 	if loaded.Origin("client.retry_for") == "" {
+		s.Client.WriteRetryFor = s.Client.RetryFor               // an upload outlasts the restart of its worker
 		s.Client.RetryFor = min(s.Client.RetryFor, toolRetryFor) // somebody is waiting at a prompt
 	}
 	through, err := s.ToolSecurity(log)

@@ -16,17 +16,15 @@ import (
 const expiryTicks = 120
 
 // admitDrafts refuses their steps with errs.Unsupported while a member lacks the feature. A commit can do without
-// its reference. The first write records the feature, since that cannot be done once a worker has failed.
+// its reference.
 func (s *Service) admitDrafts(ctx context.Context, op *api.TreeOp) error {
 	c := op.GetCommit()
-	if op.GetDraftStep() == nil && c.GetRef() == nil && op.GetSegments().GetAllocate() == 0 {
+	if op.GetDraftStep() == nil && c.GetRef() == nil {
 		return nil
 	}
 	err := s.UseIfKnown(ctx, feature.Savepoints)
 	if err == nil || op.GetDraftStep() != nil {
 		return err
-	} else if c == nil {
-		return nil
 	}
 	// A master that lags behind must not drop the reference.
 	if err := s.Raft.Confirm(ctx); err != nil || s.Raft.State().Uses(feature.Savepoints) {

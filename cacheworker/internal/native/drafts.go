@@ -69,7 +69,7 @@ func (s *Service) Do(ctx context.Context, r Request, data []byte) (*api.DraftRep
 		failure.Retained, failure.Lost = reply.GetRetained(), endsOnlyAttempt(err)
 		return failure, nil
 	}
-	reply.NowMs, reply.Recording = time.Now().UnixMilli(), s.space.answer.Load().GetRecording()
+	reply.NowMs, reply.Recording = time.Now().UnixMilli(), reply.GetRecording() || s.space.answer.Load().GetRecording()
 	return reply, nil
 }
 
@@ -77,9 +77,7 @@ func (s *Service) do(ctx context.Context, r Request, data []byte, reply *api.Dra
 	var d *draft
 	switch r.GetOp() {
 	case api.DraftOp_DRAFT_OP_WRITE, api.DraftOp_DRAFT_OP_TRUNCATE:
-		if d, err = s.find(ctx, r, r.GetNumber() == 1 && !r.isResumed()); err == nil {
-			err = d.change(ctx, r, data)
-		}
+		d, err = s.change(ctx, r, data, reply)
 	case api.DraftOp_DRAFT_OP_READ:
 		reply.Data = make([]byte, r.GetLength())
 		if r.GetNumber() == 0 {
@@ -110,6 +108,16 @@ func (s *Service) do(ctx context.Context, r Request, data []byte, reply *api.Dra
 		reply.Outgrown, reply.Resumable, reply.Saved = d.outgrown.Load(), d.isResumable(), d.saved.number.Load()
 	}
 	return err
+}
+
+func (s *Service) change(ctx context.Context, r Request, data []byte, reply *api.DraftReply) (*draft, error) {
+	first := r.GetNumber() == 1 && !r.isResumed()
+	d, err := s.find(ctx, r, first)
+	if err == nil {
+		err = d.change(ctx, r, data)
+	}
+	reply.Recording = err == nil && first && d.activateFeature(ctx)
+	return d, err
 }
 
 func (s *Service) discard(ctx context.Context, r Request) error {

@@ -78,6 +78,12 @@ func (d *draft) ref() *api.DraftRef {
 	return &api.DraftRef{Slot: d.origin.GetSlot(), Sequence: d.origin.GetSequence(), Attempt: d.origin.GetAttempt(), Saved: d.saved.number.Load()}
 }
 
+// activateFeature follows a draft's first change, since the masters record no feature once a worker has failed.
+// It reports whether it has.
+func (d *draft) activateFeature(ctx context.Context) bool {
+	return d.isResumable() && !d.s.space.answer.Load().GetRecording() && d.tell(ctx, api.TreeDraftStep_KIND_TOUCH, 0)
+}
+
 // saveIfAsked ignores a writer that has not heard of the last savepoint yet. The lock is held.
 func (d *draft) saveIfAsked(r Request) {
 	if r.GetSave() && r.GetRef().GetSaved() == d.saved.number.Load() {
