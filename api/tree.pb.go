@@ -307,11 +307,12 @@ func (x *TreeXattrsReply) GetXattrs() []*Xattr {
 }
 
 type TreeChangeReply struct {
-	state   protoimpl.MessageState `protogen:"open.v1"`
-	Entry   *Entry                 `protobuf:"bytes,1,opt,name=entry,proto3" json:"entry,omitempty"`             // of the inode that was changed, with its ticket; none if the caller cannot see it any more
-	Expired bool                   `protobuf:"varint,2,opt,name=expired,proto3" json:"expired,omitempty"`        // as in TreeResult
-	Rewrite []uint64               `protobuf:"varint,3,rep,packed,name=rewrite,proto3" json:"rewrite,omitempty"` // as in TreeResult; nothing was committed
-	Copying bool                   `protobuf:"varint,6,opt,name=copying,proto3" json:"copying,omitempty"`        // of a rename: the bytes are still under the old key alone; see TreeLookupRequest.secure
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	Entry     *Entry                 `protobuf:"bytes,1,opt,name=entry,proto3" json:"entry,omitempty"`                           // of the inode that was changed, with its ticket; none if the caller cannot see it any more
+	Expired   bool                   `protobuf:"varint,2,opt,name=expired,proto3" json:"expired,omitempty"`                      // as in TreeResult
+	NeverMade bool                   `protobuf:"varint,8,opt,name=never_made,json=neverMade,proto3" json:"never_made,omitempty"` // as in TreeResult
+	Rewrite   []uint64               `protobuf:"varint,3,rep,packed,name=rewrite,proto3" json:"rewrite,omitempty"`               // as in TreeResult; nothing was committed
+	Copying   bool                   `protobuf:"varint,6,opt,name=copying,proto3" json:"copying,omitempty"`                      // of a rename: the bytes are still under the old key alone; see TreeLookupRequest.secure
 	// Of a commit that was not made:
 	CopyUp        *CopyUp `protobuf:"bytes,4,opt,name=copy_up,json=copyUp,proto3" json:"copy_up,omitempty"` // this comes first
 	Full          bool    `protobuf:"varint,5,opt,name=full,proto3" json:"full,omitempty"`                  // pending_limit is reached. The leader has waited a moment, and may be asked again
@@ -360,6 +361,13 @@ func (x *TreeChangeReply) GetEntry() *Entry {
 func (x *TreeChangeReply) GetExpired() bool {
 	if x != nil {
 		return x.Expired
+	}
+	return false
+}
+
+func (x *TreeChangeReply) GetNeverMade() bool {
+	if x != nil {
+		return x.NeverMade
 	}
 	return false
 }
@@ -1957,10 +1965,12 @@ const file_tree_proto_rawDesc = "" +
 	"\x06cursor\x18\x02 \x01(\fR\x06cursor\x12\x14\n" +
 	"\x05names\x18\x03 \x03(\fR\x05names\"=\n" +
 	"\x0fTreeXattrsReply\x12*\n" +
-	"\x06xattrs\x18\x01 \x03(\v2\x12.millrace.v1.XattrR\x06xattrs\"\xe7\x01\n" +
+	"\x06xattrs\x18\x01 \x03(\v2\x12.millrace.v1.XattrR\x06xattrs\"\x86\x02\n" +
 	"\x0fTreeChangeReply\x12(\n" +
 	"\x05entry\x18\x01 \x01(\v2\x12.millrace.v1.EntryR\x05entry\x12\x18\n" +
-	"\aexpired\x18\x02 \x01(\bR\aexpired\x12\x18\n" +
+	"\aexpired\x18\x02 \x01(\bR\aexpired\x12\x1d\n" +
+	"\n" +
+	"never_made\x18\b \x01(\bR\tneverMade\x12\x18\n" +
 	"\arewrite\x18\x03 \x03(\x04R\arewrite\x12\x18\n" +
 	"\acopying\x18\x06 \x01(\bR\acopying\x12,\n" +
 	"\acopy_up\x18\x04 \x01(\v2\x13.millrace.v1.CopyUpR\x06copyUp\x12\x12\n" +

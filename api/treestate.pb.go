@@ -355,6 +355,7 @@ type TreeOp struct {
 	//	*TreeOp_Commit
 	//	*TreeOp_OpenSession
 	//	*TreeOp_EndSession
+	//	*TreeOp_ExpireSession
 	//	*TreeOp_Segments
 	//	*TreeOp_Purge
 	//	*TreeOp_Replicas
@@ -552,6 +553,15 @@ func (x *TreeOp) GetEndSession() uint64 {
 	return 0
 }
 
+func (x *TreeOp) GetExpireSession() uint64 {
+	if x != nil {
+		if x, ok := x.Change.(*TreeOp_ExpireSession); ok {
+			return x.ExpireSession
+		}
+	}
+	return 0
+}
+
 func (x *TreeOp) GetSegments() *TreeSegments {
 	if x != nil {
 		if x, ok := x.Change.(*TreeOp_Segments); ok {
@@ -705,6 +715,10 @@ type TreeOp_EndSession struct {
 	EndSession uint64 `protobuf:"varint,17,opt,name=end_session,json=endSession,proto3,oneof"`
 }
 
+type TreeOp_ExpireSession struct {
+	ExpireSession uint64 `protobuf:"varint,32,opt,name=expire_session,json=expireSession,proto3,oneof"` // the same, but a client's outcomes stay for a while
+}
+
 type TreeOp_Segments struct {
 	Segments *TreeSegments `protobuf:"bytes,18,opt,name=segments,proto3,oneof"`
 }
@@ -772,6 +786,8 @@ func (*TreeOp_Commit) isTreeOp_Change() {}
 func (*TreeOp_OpenSession) isTreeOp_Change() {}
 
 func (*TreeOp_EndSession) isTreeOp_Change() {}
+
+func (*TreeOp_ExpireSession) isTreeOp_Change() {}
 
 func (*TreeOp_Segments) isTreeOp_Change() {}
 
@@ -2582,6 +2598,7 @@ type TreePurge struct {
 	BackupsBeforeNs int64                  `protobuf:"fixed64,2,opt,name=backups_before_ns,json=backupsBeforeNs,proto3" json:"backups_before_ns,omitempty"` // replicas that are kept for older backups get their tombstones
 	Kept            uint64                 `protobuf:"varint,3,opt,name=kept,proto3" json:"kept,omitempty"`                                                 // the ID of a TreeKept that is discarded
 	Slots           []string               `protobuf:"bytes,4,rep,name=slots,proto3" json:"slots,omitempty"`                                                // their TreeDraft is forgotten if it has expired
+	Sessions        []uint64               `protobuf:"varint,5,rep,packed,name=sessions,proto3" json:"sessions,omitempty"`                                  // that have expired long ago
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -2640,6 +2657,13 @@ func (x *TreePurge) GetKept() uint64 {
 func (x *TreePurge) GetSlots() []string {
 	if x != nil {
 		return x.Slots
+	}
+	return nil
+}
+
+func (x *TreePurge) GetSessions() []uint64 {
+	if x != nil {
+		return x.Sessions
 	}
 	return nil
 }
@@ -2908,6 +2932,7 @@ type TreeResult struct {
 	Outdated      bool                   `protobuf:"varint,9,opt,name=outdated,proto3" json:"outdated,omitempty"`                             // nothing was changed, and no outcome is kept: TreeOp.below is too old
 	NeedsCopyUp   bool                   `protobuf:"varint,10,opt,name=needs_copy_up,json=needsCopyUp,proto3" json:"needs_copy_up,omitempty"` // of a commit that was not made: it keeps bytes that are in an object alone
 	Attempts      []uint64               `protobuf:"varint,11,rep,packed,name=attempts,proto3" json:"attempts,omitempty"`                     // of key steps: for each the number of the attempt that it has begun, or 0
+	NeverMade     bool                   `protobuf:"varint,12,opt,name=never_made,json=neverMade,proto3" json:"never_made,omitempty"`         // with expired: no earlier attempt has made the change either
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3017,6 +3042,13 @@ func (x *TreeResult) GetAttempts() []uint64 {
 		return x.Attempts
 	}
 	return nil
+}
+
+func (x *TreeResult) GetNeverMade() bool {
+	if x != nil {
+		return x.NeverMade
+	}
+	return false
 }
 
 // TreeInode is a file, directory, symbolic link or special file.
@@ -4867,6 +4899,7 @@ type TreeSession struct {
 	Floor         uint64                 `protobuf:"varint,3,opt,name=floor,proto3" json:"floor,omitempty"`                                   // the highest of its stamps
 	Name          []byte                 `protobuf:"bytes,4,opt,name=name,proto3" json:"name,omitempty"`                                      // of its client, for people
 	LockedRanges  uint32                 `protobuf:"varint,5,opt,name=locked_ranges,json=lockedRanges,proto3" json:"locked_ranges,omitempty"` // in all its locks
+	ExpiredNs     int64                  `protobuf:"varint,6,opt,name=expired_ns,json=expiredNs,proto3" json:"expired_ns,omitempty"`          // 0 while it lasts
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4932,6 +4965,13 @@ func (x *TreeSession) GetName() []byte {
 func (x *TreeSession) GetLockedRanges() uint32 {
 	if x != nil {
 		return x.LockedRanges
+	}
+	return 0
+}
+
+func (x *TreeSession) GetExpiredNs() int64 {
+	if x != nil {
+		return x.ExpiredNs
 	}
 	return 0
 }
@@ -5999,7 +6039,7 @@ var File_treestate_proto protoreflect.FileDescriptor
 
 const file_treestate_proto_rawDesc = "" +
 	"\n" +
-	"\x0ftreestate.proto\x12\vmillrace.v1\x1a\fcommon.proto\"\x96\v\n" +
+	"\x0ftreestate.proto\x12\vmillrace.v1\x1a\fcommon.proto\"\xbf\v\n" +
 	"\x06TreeOp\x12\x16\n" +
 	"\x06volume\x18\x01 \x01(\x04R\x06volume\x12(\n" +
 	"\x05stamp\x18\x02 \x01(\v2\x12.millrace.v1.StampR\x05stamp\x12\x14\n" +
@@ -6023,7 +6063,8 @@ const file_treestate_proto_rawDesc = "" +
 	"\x06commit\x18\x0f \x01(\v2\x17.millrace.v1.TreeCommitH\x00R\x06commit\x12=\n" +
 	"\fopen_session\x18\x10 \x01(\v2\x18.millrace.v1.TreeSessionH\x00R\vopenSession\x12!\n" +
 	"\vend_session\x18\x11 \x01(\x04H\x00R\n" +
-	"endSession\x127\n" +
+	"endSession\x12'\n" +
+	"\x0eexpire_session\x18  \x01(\x04H\x00R\rexpireSession\x127\n" +
 	"\bsegments\x18\x12 \x01(\v2\x19.millrace.v1.TreeSegmentsH\x00R\bsegments\x12.\n" +
 	"\x05purge\x18\x13 \x01(\v2\x16.millrace.v1.TreePurgeH\x00R\x05purge\x127\n" +
 	"\breplicas\x18\x14 \x01(\v2\x19.millrace.v1.TreeReplicasH\x00R\breplicas\x121\n" +
@@ -6225,12 +6266,13 @@ const file_treestate_proto_rawDesc = "" +
 	"\acounter\x18\x02 \x01(\x04R\acounter\">\n" +
 	"\bTreeBury\x12\x16\n" +
 	"\x06worker\x18\x01 \x01(\tR\x06worker\x12\x1a\n" +
-	"\breplicas\x18\x02 \x03(\x04R\breplicas\"}\n" +
+	"\breplicas\x18\x02 \x03(\x04R\breplicas\"\x99\x01\n" +
 	"\tTreePurge\x12\x1a\n" +
 	"\bremovals\x18\x01 \x03(\x04R\bremovals\x12*\n" +
 	"\x11backups_before_ns\x18\x02 \x01(\x10R\x0fbackupsBeforeNs\x12\x12\n" +
 	"\x04kept\x18\x03 \x01(\x04R\x04kept\x12\x14\n" +
-	"\x05slots\x18\x04 \x03(\tR\x05slots\"\x97\x02\n" +
+	"\x05slots\x18\x04 \x03(\tR\x05slots\x12\x1a\n" +
+	"\bsessions\x18\x05 \x03(\x04R\bsessions\"\x97\x02\n" +
 	"\bTreeLock\x12\x16\n" +
 	"\x06holder\x18\x01 \x01(\x06R\x06holder\x12.\n" +
 	"\x06ranges\x18\x02 \x03(\v2\x16.millrace.v1.LockRangeR\x06ranges\x12\x14\n" +
@@ -6251,7 +6293,7 @@ const file_treestate_proto_rawDesc = "" +
 	"\rTreeMoveLocks\x12\x12\n" +
 	"\x04from\x18\x01 \x01(\fR\x04from\x12\x0e\n" +
 	"\x02to\x18\x02 \x01(\fR\x02to\x12\x18\n" +
-	"\asession\x18\x03 \x01(\x04R\asession\"\xd2\x02\n" +
+	"\asession\x18\x03 \x01(\x04R\asession\"\xf1\x02\n" +
 	"\n" +
 	"TreeResult\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\rR\x04kind\x12\x18\n" +
@@ -6265,7 +6307,9 @@ const file_treestate_proto_rawDesc = "" +
 	"\boutdated\x18\t \x01(\bR\boutdated\x12\"\n" +
 	"\rneeds_copy_up\x18\n" +
 	" \x01(\bR\vneedsCopyUp\x12\x1a\n" +
-	"\battempts\x18\v \x03(\x04R\battempts\"\xa0\t\n" +
+	"\battempts\x18\v \x03(\x04R\battempts\x12\x1d\n" +
+	"\n" +
+	"never_made\x18\f \x01(\bR\tneverMade\"\xa0\t\n" +
 	"\tTreeInode\x12\x16\n" +
 	"\x06volume\x18\x01 \x01(\x04R\x06volume\x12\x12\n" +
 	"\x04mode\x18\x02 \x01(\rR\x04mode\x12\x10\n" +
@@ -6483,13 +6527,15 @@ const file_treestate_proto_rawDesc = "" +
 	"\x02id\x18\x02 \x01(\x04R\x02id\x12\x16\n" +
 	"\x06length\x18\x03 \x01(\x03R\x06length\x12\x18\n" +
 	"\adamaged\x18\x04 \x01(\bR\adamaged\x12\x14\n" +
-	"\x05shard\x18\x05 \x01(\rR\x05shard\"\x8a\x01\n" +
+	"\x05shard\x18\x05 \x01(\rR\x05shard\"\xa9\x01\n" +
 	"\vTreeSession\x12\x14\n" +
 	"\x05owner\x18\x01 \x01(\tR\x05owner\x12\x16\n" +
 	"\x06worker\x18\x02 \x01(\tR\x06worker\x12\x14\n" +
 	"\x05floor\x18\x03 \x01(\x04R\x05floor\x12\x12\n" +
 	"\x04name\x18\x04 \x01(\fR\x04name\x12#\n" +
-	"\rlocked_ranges\x18\x05 \x01(\rR\flockedRanges\"\xf8\x04\n" +
+	"\rlocked_ranges\x18\x05 \x01(\rR\flockedRanges\x12\x1d\n" +
+	"\n" +
+	"expired_ns\x18\x06 \x01(\x03R\texpiredNs\"\xf8\x04\n" +
 	"\fTreeSnapshot\x12\x16\n" +
 	"\x06volume\x18\x01 \x01(\x04R\x06volume\x12\x16\n" +
 	"\x06source\x18\x02 \x01(\fR\x06source\x12!\n" +
@@ -6809,6 +6855,7 @@ func file_treestate_proto_init() {
 		(*TreeOp_Commit)(nil),
 		(*TreeOp_OpenSession)(nil),
 		(*TreeOp_EndSession)(nil),
+		(*TreeOp_ExpireSession)(nil),
 		(*TreeOp_Segments)(nil),
 		(*TreeOp_Purge)(nil),
 		(*TreeOp_Replicas)(nil),

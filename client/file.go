@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"millrace/block"
+	"millrace/client/internal/retry"
 	"millrace/client/internal/route"
 	"millrace/client/internal/shortcircuit"
 	"millrace/internal/access"
@@ -163,7 +164,10 @@ func (f *File) read(ctx context.Context, p []byte, off int64, lend lending) (n i
 		return len(p), l, atEnd
 	}
 	began := time.Now()
-	n, l, err = f.readPieces(ctx, began.Add(f.c.cfg.ReadRetryFor.Std()), p, off, lend)
+	err = retry.WhileHard(ctx, f.entry.Path, func() (err error) {
+		n, l, err = f.readPieces(ctx, time.Now().Add(f.c.cfg.ReadRetryFor.Std()), p, off, lend)
+		return err
+	})
 	if err == nil {
 		f.usage.read(off, n, time.Since(began))
 		f.local.AfterRemoteRead(n)

@@ -114,8 +114,10 @@ func (k *Locker) Set(ctx context.Context, l Lock, fence uint64) (in uint64, conf
 	err = k.session.Change(ctx, func(ctx context.Context, cc *grpc.ClientConn, stamp session.Stamp) (bool, error) {
 		op.Stamp = wire.FromStamp(stamp)
 		reply, err := api.NewLockServiceClient(cc).SetLock(ctx, op)
-		in, conflict = stamp.Session, wire.ToRange(reply.GetConflict())
-		return reply.GetExpired(), err
+		if in, conflict = stamp.Session, wire.ToRange(reply.GetConflict()); reply.GetExpired() {
+			return true, session.ErrNeverMade
+		}
+		return false, err
 	})
 	return in, conflict, err
 }

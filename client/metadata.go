@@ -6,6 +6,7 @@ import (
 	"maps"
 	"time"
 
+	"millrace/client/internal/retry"
 	"millrace/internal/errs"
 	"millrace/internal/objmeta"
 )
@@ -38,7 +39,11 @@ func (f *File) Metadata(ctx context.Context, o MetadataOptions) (map[string]stri
 		return maps.Collect(d.metadata.Headers()), nil
 	}
 	q := objmeta.Query{Modified: e.MTime.Unix(), Checksums: o.Checksums}
-	m, err := f.remote.Describe(ctx, time.Now().Add(f.c.cfg.ReadRetryFor.Std()), q, e.Asked)
+	var m objmeta.Metadata
+	err := retry.WhileHard(ctx, e.Path, func() (err error) {
+		m, err = f.remote.Describe(ctx, time.Now().Add(f.c.cfg.ReadRetryFor.Std()), q, e.Asked)
+		return err
+	})
 	switch {
 	case errors.Is(err, errs.Stale), errors.Is(err, errs.NotFound):
 		cache.markStale(e.Path)

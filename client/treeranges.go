@@ -55,7 +55,7 @@ func (t *Trees) commitRange(w *Writer, e block.Extent, r *api.TreeRange) error {
 }
 
 func (t *Trees) changeRange(w *Writer, e block.Extent, r *api.TreeRange) (*Entry, error) {
-	if err := cmp.Or(w.err, w.checkBounds(e.End(), 0)); err != nil {
+	if err := cmp.Or(w.ready(), w.checkBounds(e.End(), 0)); err != nil {
 		return nil, err
 	}
 	r.Inode, r.Range = w.inode, wire.FromExtent(e)

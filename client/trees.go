@@ -168,6 +168,9 @@ func (t *Trees) change(ctx context.Context, op *api.TreeOp) (e *Entry, err error
 	err = t.session.Change(ctx, func(ctx context.Context, cc *grpc.ClientConn, stamp session.Stamp) (bool, error) {
 		op.Stamp, op.Fence = wire.FromStamp(stamp), t.fence
 		reply, err := api.NewTreeServiceClient(cc).Change(ctx, op)
+		if reply.GetNeverMade() {
+			return true, session.ErrNeverMade
+		}
 		if copying = reply.GetCopying(); reply.GetEntry() != nil {
 			e, err = inodeEntryOf(reply.GetEntry(), time.Now())
 		}

@@ -42,8 +42,8 @@ func (*Trees) ResetWriter(w *Writer, e *Entry) error {
 }
 
 func (w *Writer) reset(e *Entry) error {
-	if _ = w.fail(w.receive()); w.err != nil { // a chunk that has found no space is dropped
-		return w.err
+	if err := w.quiesce(); err != nil { // a chunk that has found no space is dropped
+		return err
 	}
 	if d := w.draft.Load(); d != nil {
 		d.discard(w.life)

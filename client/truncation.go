@@ -48,8 +48,8 @@ func (r *rewriters) byInode() map[uint64][]func() {
 func (t *Trees) Empty(w *Writer, awaited func()) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.err != nil {
-		return w.err
+	if err := w.quiesce(); err != nil {
+		return err
 	}
 	e, ordered := w.Entry(), true
 	if e.Size > 0 && w.rewrite.pending == nil {
@@ -90,11 +90,11 @@ func (w *Writer) Rewriting() (emptied, pending bool) {
 }
 
 // rewriteCommitted follows a commit.
-func (w *Writer) rewriteCommitted() {
-	if w.rewrite.pending == nil || w.how.Aside {
+func (w *Writer) rewriteCommitted(c *api.DraftCommit) {
+	if w.rewrite.pending == nil || c.GetAside() {
 		return
 	}
-	if w.how.Unasked {
+	if c.GetOpen() {
 		w.finishRewrite() // a writer keeps one version at most
 		w.rewrite.kept = w.rewrite.pending.GetId()
 	}
@@ -155,18 +155,19 @@ func (t *Trees) reviewTruncations(all []*api.PendingTruncation) {
 // AwaitTruncation returns the file of e when its pending truncations have taken effect, which takes about a
 // second, or have lapsed with the sessions of mounts that are dead.
 func (t *Trees) AwaitTruncation(ctx context.Context, e *Entry) (_ *Entry, err error) {
-	inode, until := e.Inode(), time.Now().Add(truncationTimeout)
+	inode, left := e.Inode(), truncationTimeout // an outage does not count
 	for asked := uint64(0); err == nil && e.Inode().Truncation != 0; {
 		switch id := e.Inode().Truncation; {
 		case id > inode.Truncation && e.Inode().Version > inode.Version: // it was called after the caller's open
 			return e, nil
-		case time.Now().After(until):
+		case left <= 0:
 			return nil, errs.Errorf(errs.Busy, "another mount is rewriting the file, and has not committed it within %v", truncationTimeout).
 				WithHint("see the log of that mount")
 		case id > asked:
 			asked = id
 			e, err = seen(t.change(ctx, writerStep(api.TreeWriterStep_KIND_AWAIT, e.MountID, inode.Number, 0)))
 		default:
+			left -= truncationPause
 			_ = wait.For(ctx, truncationPause) // the call tells
 			e, err = t.Stat(ctx, inode.Number)
 		}

@@ -9,10 +9,12 @@ import (
 	"sync"
 	"sync/atomic"
 	"syscall"
+	"time"
 
 	"millrace/api"
 	"millrace/block"
 	"millrace/blockio"
+	"millrace/client/internal/retry"
 	"millrace/client/internal/writebuf"
 	"millrace/internal/errs"
 	"millrace/internal/size"
@@ -64,6 +66,8 @@ type Writer struct {
 	filling    *chunk     // what is not sent yet; may be nil
 	sent       *chunk     // the one before it, if the worker may not have it; only read after await
 	sending    chan error // yields how that fared; nil if it is not under way
+	resend     func() error
+	paused     *pause // may be nil
 }
 
 // chunk is adjacent bytes that travel together.
@@ -97,6 +101,9 @@ func (w *Writer) Err() error {
 func (w *Writer) Write(p []byte) (int, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+	if err := w.ready(); err != nil {
+		return 0, err
+	}
 	w.edited = true
 	return w.writeAt(p, w.Size())
 }
@@ -107,6 +114,9 @@ func (w *Writer) Write(p []byte) (int, error) {
 func (w *Writer) Append(p []byte) (int, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+	if err := w.ready(); err != nil {
+		return 0, err
+	}
 	w.appended = true
 	return w.writeAt(p, w.Size())
 }
@@ -115,12 +125,15 @@ func (w *Writer) Append(p []byte) (int, error) {
 func (w *Writer) WriteAt(p []byte, off int64) (int, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+	if err := w.ready(); err != nil {
+		return 0, err
+	}
 	w.edited = w.edited || w.inode == 0 || off > w.baseLength-int64(len(p)) // a tree takes changes of the base beside appends
 	return w.writeAt(p, off)
 }
 
 func (w *Writer) writeAt(p []byte, off int64) (int, error) {
-	if err := cmp.Or(w.err, w.checkBounds(off, len(p))); err != nil {
+	if err := w.checkBounds(off, len(p)); err != nil {
 		return 0, err
 	}
 	if w.isStuck() {
@@ -217,7 +230,9 @@ func (w *Writer) transmit() {
 	d, r := w.request(api.DraftOp_DRAFT_OP_WRITE)
 	k, sent := w.sent, make(chan error, 1)
 	r.Offset, w.sending = k.off, sent
-	go func() { sent <- d.change(w.life, r, k.data, k.pool) }() // await waits for it
+	send := func() error { return d.change(w.life, r, k.data, k.pool) }
+	w.resend = send
+	go func() { sent <- send() }() // await waits for it
 }
 
 // await returns when the worker has the chunk that was sent last. One that had found no space is sent again.
@@ -237,14 +252,18 @@ func (w *Writer) receive() error {
 	if w.sending = nil; sent == nil {
 		return nil
 	}
-	if err := <-sent; err != nil {
-		if w.outlasts(err) {
-			w.number--
-		}
-		return err
+	began := time.Now()
+	return w.conclude(step{w.resend, w.arrived}, <-sent, began)
+}
+
+// arrived enters the outcome of the request for w.sent.
+func (w *Writer) arrived(err error) error {
+	if w.resend = nil; err == nil {
+		w.sent = nil
+	} else if w.outlasts(err) {
+		w.number--
 	}
-	w.sent = nil
-	return nil
+	return err
 }
 
 // flush returns when the worker has all that was written.
@@ -256,11 +275,21 @@ func (w *Writer) flush() error {
 	return w.fail(err)
 }
 
+// flushWhatFits is flush for a call that can do without the chunks which find no space.
+func (w *Writer) flushWhatFits() error {
+	if !w.isStuck() {
+		if err := w.flush(); w.paused != nil {
+			return err
+		}
+	}
+	return w.err
+}
+
 // ReadAt reads the file as it is now, with all that was written.
 func (w *Writer) ReadAt(p []byte, off int64) (int, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if err := cmp.Or(w.err, w.checkBounds(min(off, 0), 0)); err != nil {
+	if err := cmp.Or(w.ready(), w.checkBounds(min(off, 0), 0)); err != nil {
 		return 0, err
 	}
 	n := int(min(int64(len(p)), max(w.Size()-off, 0)))
@@ -282,12 +311,16 @@ func (w *Writer) read(off, n int64) ([]byte, error) {
 	if k := w.filling; k != nil && off >= k.off && off+n <= k.end() {
 		return k.data[off-k.off:][:n], nil
 	}
-	if !w.isStuck() && w.flush() != nil && w.err != nil {
-		return nil, w.err
+	if err := w.flushWhatFits(); err != nil {
+		return nil, err
 	}
 	d, r := w.request(api.DraftOp_DRAFT_OP_READ)
 	r.Offset, r.Length = off, n
-	reply, err := d.ask(w.life, r, nil)
+	var reply *api.DraftReply
+	err := retry.WhileHard(w.life, w.path, func() (err error) {
+		reply, err = d.ask(w.life, r, nil)
+		return err
+	})
 	switch got := int64(len(reply.GetData())); {
 	case errors.Is(err, errs.NotFound):
 		return nil, errs.E(errs.Stale, "read", w.path, errors.New("the file was removed"))
@@ -308,7 +341,7 @@ func (w *Writer) read(off, n int64) ([]byte, error) {
 func (w *Writer) Truncate(size int64) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if err := cmp.Or(w.err, w.checkBounds(size, 0)); err != nil {
+	if err := cmp.Or(w.quiesce(), w.checkBounds(size, 0)); err != nil {
 		return err
 	}
 	if size == 0 { // nothing of the old bytes is left, so the last close wins, unless the leader orders that
@@ -319,29 +352,36 @@ func (w *Writer) Truncate(size int64) error {
 		return nil
 	}
 	w.edited, w.sequel = true, w.Size() == 0 || w.sequel && size >= w.synced
-	if size == 0 && w.number == 0 && w.sent == nil {
-		w.baseLength = 0
-	} else if err := w.cutAt(size); err != nil {
-		return w.fail(err)
+	if size > 0 || w.number > 0 || w.sent != nil {
+		return w.fail(w.cutAt(size))
 	}
+	w.baseLength = 0
 	w.resize(size)
 	return nil
 }
 
 // cutAt has the worker truncate the draft. It takes that ahead of the chunks which have found no space.
 func (w *Writer) cutAt(size int64) error {
-	if !w.isStuck() && w.flush() != nil && w.err != nil {
-		return w.err
+	if err := w.flushWhatFits(); err != nil {
+		return err
 	}
 	err := w.change(api.DraftOp_DRAFT_OP_TRUNCATE, size, nil)
 	if err == nil && w.isStuck() { // a late duplicate of the refused chunk may have taken that number
 		err = w.change(api.DraftOp_DRAFT_OP_TRUNCATE, size, nil)
 	}
-	if err != nil {
+	if p := w.paused; p != nil { // it counts as made, so the writer cannot outlast its failure
+		p.then = func(err error) error {
+			if err != nil {
+				return w.end(err)
+			}
+			return w.counted(nil)
+		}
+	} else if err != nil {
 		return err
 	}
 	w.sent, w.filling = w.cutChunk(w.sent, size), w.cutChunk(w.filling, size)
-	return nil
+	w.resize(size)
+	return err
 }
 
 // cutChunk returns what a chunk has before an offset. Both may be nil.
@@ -366,7 +406,11 @@ func (w *Writer) changeNow(op api.DraftOp, off int64, spare []byte) error {
 func (w *Writer) change(op api.DraftOp, off int64, spare []byte) error {
 	d, r := w.request(op)
 	r.Number, r.Offset, r.Spare = w.number+1, off, spare != nil
-	err := d.change(w.life, r, spare, nil)
+	return w.run(step{func() error { return d.change(w.life, r, spare, nil) }, w.counted})
+}
+
+// counted enters the outcome of a change.
+func (w *Writer) counted(err error) error {
 	if err == nil {
 		w.number++
 	}

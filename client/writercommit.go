@@ -90,10 +90,13 @@ func (w *Writer) close(pieces []int64) error {
 }
 
 func (w *Writer) commit(pieces []int64) error {
+	if err := w.ready(); err != nil {
+		return err
+	}
 	blank := pieces == nil && w.isBlank()
-	if w.err != nil || !w.changed || w.nameless {
+	if !w.changed || w.nameless {
 		w.fence = 0
-		return w.err
+		return nil
 	}
 	last, err := w.lastBytes(pieces == nil && !w.refused)
 	if err == nil {
@@ -112,19 +115,27 @@ func (w *Writer) commit(pieces []int64) error {
 		r.Tag, r.Commit.Strict, r.Commit.Exclusive = []byte(w.wantedTag()), true, w.provisional
 	}
 	asked := time.Now()
-	reply, err := d.ask(w.life, r, last.data)
-	if reply.GetRetained() {
-		w.number, w.refused = w.number+1, true
-		return w.fail(err)
-	} else if reply == nil && w.outlasts(err) { // a new primary has no space for the changes
-		return w.fail(err)
-	}
-	w.c.entries.invalidate(w.path)
-	return w.committed(reply, err, asked, blank)
+	var reply *api.DraftReply
+	w.fence = 0
+	return w.run(step{
+		do: func() (err error) {
+			reply, err = d.commit(w.life, r, last.data)
+			return err
+		},
+		then: func(err error) error { return w.committed(r.GetCommit(), reply, err, asked, blank) },
+	})
 }
 
 // committed goes on from the answer to a commit.
-func (w *Writer) committed(reply *api.DraftReply, err error, asked time.Time, blank bool) error {
+func (w *Writer) committed(c *api.DraftCommit, reply *api.DraftReply, err error, asked time.Time, blank bool) error {
+	if reply.GetRetained() {
+		w.number, w.refused = w.number+1, true
+	}
+	if reply.GetRetained() || reply == nil && w.outlasts(err) { // the latter: a new primary has no space for the changes
+		w.fence = cmp.Or(c.GetFence(), w.fence)
+		return w.fail(err)
+	}
+	w.c.entries.invalidate(w.path)
 	var e *Entry
 	if err = w.outcome(reply, err); err == nil {
 		e, err = entryOf(reply.GetEntry(), 0, asked)
@@ -136,10 +147,10 @@ func (w *Writer) committed(reply *api.DraftReply, err error, asked time.Time, bl
 	if err != nil {
 		return w.end(err)
 	}
-	if w.fence = 0; !w.how.Unasked {
+	if !c.GetOpen() {
 		w.synced = e.Size
 	}
-	w.rewriteCommitted()
+	w.rewriteCommitted(c)
 	w.rebase(e)
 	return nil
 }
@@ -188,10 +199,13 @@ func (w *Writer) rebase(e *Entry) {
 func (w *Writer) Refresh() error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+	if err := w.ready(); err != nil {
+		return err
+	}
 	base := w.Entry()
 	switch {
-	case w.err != nil || w.nameless || w.changed && !w.depends:
-		return w.err
+	case w.nameless || w.changed && !w.depends:
+		return nil
 	case base == nil:
 		return w.commit(nil)
 	}
@@ -235,9 +249,12 @@ func (w *Writer) lastBytes(may bool) (*chunk, error) {
 func (w *Writer) SetAttr(c AttrChange) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.err != nil || w.changed || w.nameless {
+	if err := w.ready(); err != nil {
+		return err
+	}
+	if w.changed || w.nameless {
 		w.attr = w.attr.Then(c)
-		return w.err
+		return nil
 	}
 	if w.inode != 0 {
 		_, err := w.c.trees.Fenced(w.fence).SetAttr(w.life, w.mount, w.inode, c, XattrsAny)
@@ -275,6 +292,9 @@ func (w *Writer) follow(e *Entry, err error) error {
 func (w *Writer) Moved(to string, there *Entry) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+	if w.paused != nil { // a commit would go to the old path
+		_ = w.end(w.paused.why) // the next call says it
+	}
 	w.path = to
 	if e := w.Entry(); e != nil && there != nil && there.Tag == e.Tag {
 		w.setEntry(there)
@@ -289,6 +309,9 @@ func (w *Writer) Moved(to string, there *Entry) {
 func (w *Writer) Unlink(remove func() error) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+	if err := w.ready(); w.paused != nil { // a commit would bring the name back
+		return err
+	}
 	was := w.nameless
 	w.nameless = true // so that the base is not uploaded
 	w.copyBase()
@@ -308,7 +331,7 @@ func (w *Writer) copyBase() {
 		if err != nil {
 			return
 		}
-		if err := w.changeNow(api.DraftOp_DRAFT_OP_WRITE, off, data); errors.Is(err, errs.NoSpace) {
+		if err := w.changeNow(api.DraftOp_DRAFT_OP_WRITE, off, data); errors.Is(err, errs.NoSpace) || w.paused != nil {
 			return
 		} else if err != nil {
 			_ = w.end(err) // the next call says it

@@ -41,7 +41,7 @@ func (w *Writer) isOfMount() bool { return w.inode != 0 && !w.provisional }
 
 // outlasts reports whether the writer can go on after an error.
 func (w *Writer) outlasts(err error) bool {
-	return w.isOfMount() && !w.Outgrown() && errors.Is(err, errs.NoSpace)
+	return w.paused != nil || w.isOfMount() && !w.Outgrown() && errors.Is(err, errs.NoSpace)
 }
 
 // fail returns the error of a call, which may be nil, and ends the writer unless it outlasts that.
@@ -61,6 +61,12 @@ func (w *Writer) end(why error) error {
 	w.unwatch()
 	w.cancel()
 	_ = w.receive() // the first error counts
+	if p := w.paused; p != nil {
+		<-p.done
+		if w.paused = nil; w.resend != nil { // the journal may own the chunk by now
+			_ = w.arrived(p.outcome)
+		}
+	}
 	if w.o.Recover && !w.nameless && !w.aborted.Load() {
 		w.salvage(w.life)
 	} else if d := w.draft.Load(); d != nil {

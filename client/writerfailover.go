@@ -39,14 +39,15 @@ type failover struct {
 	taken    uint64 // the last change that the current attempt has
 	saved    uint64 // and that the savepoint has
 
-	bound     bool      // to its worker, for good
-	broken    error     // why the current attempt has ended; nil if it has not
-	mayHave   bool      // a savepoint
-	recording bool      // see DraftReply, at commitAt
-	inTree    bool      // surely
-	stayUntil time.Time // no other worker has taken it, so it does not leave its own before
-	commitAt  time.Time // when a commit was first sent whose outcome is not known; else zero
-	committed bool      // by an earlier attempt
+	bound     bool       // to its worker, for good
+	broken    error      // why the current attempt has ended; nil if it has not
+	mayHave   bool       // a savepoint
+	recording bool       // see DraftReply, at commitAt
+	inTree    bool       // surely
+	stayUntil time.Time  // no other worker has taken it, so it does not leave its own before
+	commitAt  time.Time  // when a commit was first sent whose outcome is not known; else zero
+	committed bool       // by an earlier attempt
+	stored    *api.Entry // by a commit of which the leader may not know
 }
 
 // slot is a record at the masters, and the number of a draft in it.
@@ -72,6 +73,17 @@ func (f *failover) ask(ctx context.Context, r *api.DraftRequest, data []byte) (*
 		f.current.Load().commitSent, f.commitAt = false, time.Time{}
 		f.keepChange(writebuf.Change{Number: r.GetNumber() + 1}, nil)
 	}
+	return reply, err
+}
+
+// commit is ask. If write-through has stored the file but reached no leader, a repetition has the leader look at it.
+func (f *failover) commit(ctx context.Context, r *api.DraftRequest, data []byte) (*api.DraftReply, error) {
+	if f.stored != nil {
+		_, _, err := f.c.openWrite(ctx, string(r.GetPath()), &api.OpenWriteRequest{Fresh: true})
+		return &api.DraftReply{Entry: f.stored}, err
+	}
+	reply, err := f.ask(ctx, r, data)
+	f.stored = reply.GetEntry()
 	return reply, err
 }
 

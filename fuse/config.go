@@ -25,6 +25,9 @@ type Config struct {
 	// on native and write=through paths hold across hosts, and need the masters.
 	// With local they hold within this mount.
 	Locks string `toml:"locks"`
+	// Hard has calls wait for as long as masters or workers are away, instead of
+	// failing with EIO after a timeout. Programs that wait can be killed.
+	Hard bool `toml:"hard"`
 	// AllowOther lets users other than the one who mounts enter the mount.
 	// Without root it needs user_allow_other in /etc/fuse.conf.
 	AllowOther bool `toml:"allow_other"`
@@ -207,7 +210,7 @@ func ParseOptions(c Config, options string) (Config, error) {
 func (c *Config) apply(option string) error {
 	name, value, hasValue := strings.Cut(option, "=")
 	switch name {
-	case "acl", "noacl", "allow_other", "exec", "noexec", "nonempty", "no_open", "list_xattrs", "ro", "rw", "default_permissions":
+	case "acl", "noacl", "hard", "soft", "allow_other", "exec", "noexec", "nonempty", "no_open", "list_xattrs", "ro", "rw", "default_permissions":
 		if hasValue {
 			return fmt.Errorf("mount option %s takes no value", name)
 		}
@@ -236,6 +239,8 @@ func (c *Config) setFlag(name string) {
 		c.NoExec = name == "noexec"
 	case "acl", "noacl":
 		c.NoACL = name == "noacl"
+	case "hard", "soft":
+		c.Hard = name == "hard"
 	case "list_xattrs":
 		c.ListXattrs = true
 	case "nonempty":

@@ -105,7 +105,7 @@ func (m *Mount) run(ctx context.Context) error {
 	}
 
 	// Requests live as long as the mount, which is a little longer than ctx.
-	serving, stop := context.WithCancel(context.WithoutCancel(ctx))
+	serving, stop := context.WithCancel(m.withOutages(context.WithoutCancel(ctx)))
 	defer stop()
 	fs, err := m.assemble(ctx, serving, root)
 	if err != nil {
@@ -120,7 +120,8 @@ func (m *Mount) run(ctx context.Context) error {
 	defer unregister()
 
 	defer makeReadersRoom()()
-	server, err := m.mount(ctx, observed, point, m.look.Writes, fs.forwarded)
+	raw, serve := m.killable(observed, fs.Req)
+	server, err := m.mount(ctx, raw, point, m.look.Writes, fs.forwarded)
 	if err != nil {
 		return err
 	}
@@ -134,7 +135,7 @@ func (m *Mount) run(ctx context.Context) error {
 	served := make(chan struct{})
 	go func() {
 		defer close(served)
-		server.Serve()
+		serve(server)
 	}()
 	if err := server.WaitMount(); err != nil {
 		m.log.LogAttrs(ctx, slog.LevelDebug, "wait for the mount", slog.Any("error", err))

@@ -58,8 +58,8 @@ func failed(err error) *api.TreeResult {
 // earlierOutcome returns the result of an operation that must not be applied now, or else the
 // key under which its outcome is to be kept, if any.
 func (t *Tx) earlierOutcome(op *api.TreeOp) (outcomeKey string, _ *api.TreeResult) {
-	if stamp := op.GetStamp(); stamp != nil {
-		return t.stampOutcome(stamp)
+	if op.GetStamp() != nil {
+		return t.stampOutcome(op)
 	}
 	if len(op.GetRequest()) == 0 {
 		return "", nil
@@ -96,6 +96,9 @@ func (c *change) apply() error {
 		return c.openSession(op.OpenSession)
 	case *api.TreeOp_EndSession:
 		c.endSession(op.EndSession)
+		return nil
+	case *api.TreeOp_ExpireSession:
+		c.expireSession(op.ExpireSession)
 		return nil
 	case *api.TreeOp_Segments:
 		return c.changeSegments(op.Segments)

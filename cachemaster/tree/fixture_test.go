@@ -308,7 +308,7 @@ func (f *fixture) checkInvariants() {
 		case links:
 			f.require(f.needInode(id).GetLinks() > 1, "the further name %q is left over", k)
 		case outcomes:
-			s := f.Session(id)
+			s := cmp.Or(f.Session(id), f.ExpiredSession(id))
 			f.require(s != nil && number(k[1+numberSize:]) >= s.GetFloor(), "the outcome %q is left over", k)
 		}
 	}

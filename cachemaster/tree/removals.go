@@ -50,6 +50,7 @@ func (c *change) purge(op *api.TreePurge) {
 	c.dropKept(op.GetKept())
 	c.ageKept()
 	c.expireDrafts(op.GetSlots())
+	c.forgetSessions(op.GetSessions())
 	budget, last := purgeBudget, c.LastPurgeable()
 	for _, removal := range op.GetRemovals() {
 		id := number(c.get(key(removals, removal)))

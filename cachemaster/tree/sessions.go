@@ -37,10 +37,16 @@ func (t *Tx) endSession(id uint64) {
 	for _, rest := range t.rests(key(holds, id), unlimited) {
 		t.seal(id, number(rest))
 	}
-	for _, rest := range t.rests(key(outcomes, id), unlimited) {
-		t.delete(key(outcomes, id) + rest)
+	if t.ExpiredSession(id) == nil {
+		t.forgetOutcomes(id)
 	}
 	t.delete(key(sessions, id))
+}
+
+func (t *Tx) forgetOutcomes(session uint64) {
+	for _, rest := range t.rests(key(outcomes, session), unlimited) {
+		t.delete(key(outcomes, session) + rest)
+	}
 }
 
 // Applied reports whether the change with a stamp has an outcome.
@@ -58,11 +64,12 @@ func (t *Tx) endSessionsOf(workers func(id string) bool) {
 
 // stampOutcome is earlierOutcome for a change with a stamp. It forgets the outcomes below the
 // stamp's floor.
-func (t *Tx) stampOutcome(stamp *api.Stamp) (outcomeKey string, _ *api.TreeResult) {
+func (t *Tx) stampOutcome(op *api.TreeOp) (outcomeKey string, _ *api.TreeResult) {
+	stamp := op.GetStamp()
 	id, s := stamp.GetSession(), t.Session(stamp.GetSession())
 	switch n := stamp.GetNumber(); {
 	case s == nil:
-		return "", &api.TreeResult{Expired: true}
+		return "", t.expiredOutcome(op)
 	case n < max(s.GetFloor(), stamp.GetFloor()) || n-stamp.GetFloor() > maxOutstanding:
 		return "", failed(errs.Errorf(errs.Busy, "change %d of session %d was given up, or is too far ahead of those that wait", n, id))
 	}

@@ -40,6 +40,7 @@ const (
 	kept        = 'y'
 	keptIndex   = 'z'
 	drafts      = 'D'
+	expired     = 'X'
 
 	// Of write-back.
 	keys        = 'K'

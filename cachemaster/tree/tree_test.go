@@ -67,6 +67,23 @@ func TestEndedSessionChangesNothing(t *testing.T) {
 	f.checkInvariants()
 }
 
+func TestExpiredSessionKeepsItsOutcomes(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t)
+	f.ok(f.write("f", 0, "a"))
+	f.session = f.ok(&api.TreeOp{Change: &api.TreeOp_OpenSession{OpenSession: &api.TreeSession{}}}).GetId()
+	made, late := f.stamped(f.unlinkOf("f")), f.stamped(opOf(&api.TreeMake{At: at(f.root, "g"), Type: syscall.S_IFREG}))
+	want := f.ok(made)
+	f.ok(&api.TreeOp{Change: &api.TreeOp_ExpireSession{ExpireSession: f.session}})
+	f.ok(endOf(f.session))
+	f.require(proto.Equal(f.ok(made), want), "the repeated change has another result")
+	f.require(f.apply(late).GetNeverMade() && !f.Lookup(f.root, "g").Exists(), "the late change is made, or uncertain")
+	f.require(len(f.OldSessions(f.now)) == 0, "it is forgotten at once")
+	f.ok(opOf(&api.TreePurge{Sessions: f.OldSessions(f.now + int64(DraftTTL))}))
+	f.require(proto.Equal(f.apply(made), &api.TreeResult{Expired: true}), "a forgotten change is not uncertain")
+	f.checkInvariants()
+}
+
 func TestCommitNeedsAHeldSegment(t *testing.T) {
 	t.Parallel()
 	f := newFixture(t)

@@ -129,11 +129,11 @@ func (d *draft) commit(ctx context.Context, r request, data []byte) (o outcome) 
 			d.s.log.DebugContext(ctx, "a written file is not cached", "path", t.Path, "err", err)
 		}
 	}
+	o.entry, o.err = entryOf(r, x.info, t)
 	if err := told(ctx); err != nil {
 		d.s.log.WarnContext(ctx, "the leader was not told of a written file", "path", string(r.GetPath()), "err", err)
-		return outcome{err: errs.E(errs.Unavailable, "", "", fmt.Errorf("the under-store has the file, but readers may not see it yet: %w", err))}
+		o.err = errs.E(errs.Unavailable, "", "", fmt.Errorf("the under-store has the file, but readers may not see it yet: %w", err))
 	}
-	o.entry, o.err = entryOf(r, x.info, t)
 	return o
 }
 

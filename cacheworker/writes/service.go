@@ -240,7 +240,9 @@ func (s *Service) Do(ctx context.Context, to Target, in *api.DraftRequest, data 
 	case errors.Is(err, sender.ErrStopping), ctx.Err() != nil:
 		return nil, err
 	default:
-		return Failure(err), nil
+		failure := Failure(err)
+		failure.Entry = reply.GetEntry() // if all that has failed was to tell the leader
+		return failure, nil
 	}
 	reply.NowMs = time.Now().UnixMilli()
 	return reply, nil

@@ -34,6 +34,7 @@ func keyDocs() map[string]string {
 		"fuse.entry_cache":                 "entry_cache is the memory for what the masters answered about names, including that they do not exist: 1MiB to 64GiB. While an answer is fresh, a name that the kernel forgot is found without a master. A name takes about 300 bytes.",
 		"fuse.file_mode":                   "file_mode is the mode of all files, octal. With 0555 programs in the mount can be started, with 0644 copies of files can be changed. Empty: 0444 without the umask.",
 		"fuse.gid":                         "gid is the group of all files and directories. -1: that of the process that mounts.",
+		"fuse.hard":                        "hard has calls wait for as long as masters or workers are away, instead of failing with EIO after a timeout. Programs that wait can be killed.",
 		"fuse.http_listen":                 "http_listen is the address of /metrics, /healthz, /readyz and /debug/pprof.",
 		"fuse.list_xattrs":                 "list_xattrs shows the extended attributes user.millrace.* to programs that list them. cp -a and backups then copy them. They can be read by name in any case.",
 		"fuse.listed_nodes":                "listed_nodes is how many names the kernel may hold before listings give it no more: 1024 or more. Further names are handed over when they are used. Each takes about 250 bytes here and some 1500 in the kernel.",

@@ -55,7 +55,7 @@ func newMountCommand(a *app) *cobra.Command {
 	}
 	f := c.Flags()
 	f.StringVar(&root, "path", "/", "`PATH` in the namespace to mount")
-	f.StringVarP(&options, "options", "o", "", "mount `OPTIONS`, separated by commas: ro, rw, allow_other, uid=, gid=, umask=, file_mode=, dir_mode=, noacl, noexec, list_xattrs, passthrough=auto|off, no_open, read_ahead=, locks=cluster|local, nonempty")
+	f.StringVarP(&options, "options", "o", "", "mount `OPTIONS`, separated by commas: ro, rw, hard, allow_other, uid=, gid=, umask=, file_mode=, dir_mode=, noacl, noexec, list_xattrs, passthrough=auto|off, no_open, read_ahead=, locks=cluster|local, nonempty")
 	f.BoolVar(&background, "background", false, "keep running in the background, and return once mounted")
 	f.BoolVar(&unlessMounted, "unless-mounted", false, "with --background: succeed if the same path of the same cluster is already mounted there")
 	f.String("data-dir", "", "`DIR` for lock files, addresses and logs")

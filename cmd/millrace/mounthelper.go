@@ -124,7 +124,7 @@ func (c *helperCall) flags(home string) []string {
 			dataDir = value
 		case "http_listen":
 			http = value
-		case "acl", "noacl", "allow_other", "exec", "noexec", "uid", "gid", "umask", "file_mode", "dir_mode", "list_xattrs", "passthrough", "no_open", "read_ahead", "locks", "nonempty", "default_permissions", "ro":
+		case "acl", "noacl", "hard", "soft", "allow_other", "exec", "noexec", "uid", "gid", "umask", "file_mode", "dir_mode", "list_xattrs", "passthrough", "no_open", "read_ahead", "locks", "nonempty", "default_permissions", "ro":
 			passed = append(passed, o)
 		default:
 			if !ignoredOption(name) && !c.sloppy {

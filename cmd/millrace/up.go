@@ -114,7 +114,7 @@ worker counts as a host, although they share this one's disk.`,
 	f.StringArrayVar(&u.caches, "cache", nil, "cache directory, `DIR:SIZE[:memory|ssd|hdd]`; may be repeated (default DATA_DIR/cache with 80% of the free space)")
 	addMemoryFlag(f, "`SIZE` of the memory tier, in /dev/shm; 0 for none (default a quarter of the host's memory)")
 	addUFSOptFlag(c, &u.ufsOptions)
-	f.StringVar(&u.mountOptions, "mount-opt", "", "mount `OPTIONS`, separated by commas: allow_other, uid=, gid=, umask=, file_mode=, dir_mode=, noacl, noexec, list_xattrs, passthrough=auto|off, no_open, read_ahead=, locks=cluster|local, nonempty")
+	f.StringVar(&u.mountOptions, "mount-opt", "", "mount `OPTIONS`, separated by commas: hard, allow_other, uid=, gid=, umask=, file_mode=, dir_mode=, noacl, noexec, list_xattrs, passthrough=auto|off, no_open, read_ahead=, locks=cluster|local, nonempty")
 	f.StringVar(&u.listen, "listen", launch.Loopback, "`IP` address to listen on")
 	for _, p := range portFlags() {
 		f.Uint16(p.flag, p.port, "`PORT` of "+p.what+"; 0 lets the system choose")

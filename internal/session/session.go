@@ -35,6 +35,9 @@ const (
 var ErrUncertain error = errs.E(errs.Unknown, "", "", errors.New("the session with the masters expired during the change, which may or may not have been made")).
 	WithHint("check the file, and the network to the masters")
 
+// ErrNeverMade is for an attempt to say that its session has expired, and has left nothing of the change.
+var ErrNeverMade = errors.New("the session has expired before the change")
+
 // Stamp numbers a change within its session.
 type Stamp struct{ Session, Number, Floor uint64 }
 
@@ -125,7 +128,7 @@ func (k *Keeper) forget(id uint64) {
 }
 
 // Change makes a change once, with as many attempts as that takes. If the session turns out to have
-// expired before the first of them, it makes the change in a new one.
+// expired before the first of them, or after ErrNeverMade, it makes the change in a new one.
 func (k *Keeper) Change(ctx context.Context, attempt func(context.Context, *grpc.ClientConn, Stamp) (expired bool, err error)) error {
 	for range 2 {
 		id, err := k.ensure(ctx)
@@ -136,6 +139,9 @@ func (k *Keeper) Change(ctx context.Context, attempt func(context.Context, *grpc
 		stamp := k.stamp(id)
 		err = k.call(ctx, func(ctx context.Context, cc *grpc.ClientConn) (err error) {
 			expired, err = attempt(ctx, cc, stamp)
+			if errors.Is(err, ErrNeverMade) {
+				expired, uncertain, err = true, false, nil
+			}
 			uncertain = uncertain || err != nil && !errors.Is(err, errs.NotLeader)
 			return err
 		})

@@ -15,6 +15,8 @@ import (
 // expiryTicks is how often expired drafts are looked for. A new leader so leaves their writers time to touch them.
 const expiryTicks = 120
 
+var errSavedLost error = errs.Errorf(errs.Corrupt, "the first bytes of the file were lost with their workers").WithHint("write the file again")
+
 // admitDrafts refuses their steps with errs.Unsupported while a member lacks the feature. A commit can do without
 // its reference.
 func (s *Service) admitDrafts(ctx context.Context, op *api.TreeOp) error {
@@ -78,10 +80,10 @@ func (s *Service) addSaved(t *tree.Tx, r *api.ExtentsRequest, wanted block.Exten
 }
 
 // isDegraded reports whether a commit takes bytes from its savepoint that have lost too many replicas since.
-func (s *Service) isDegraded(t *tree.Tx, op *api.TreeOp) bool {
+func (s *Service) isDegraded(t *tree.Tx, op *api.TreeOp) (bool, error) {
 	ref := op.GetCommit().GetRef()
 	if ref.GetSaved() == 0 {
-		return false
+		return false, nil
 	}
 	d, _ := t.Draft(op.GetVolume(), ref) // the commit gets the refusal
 	durable := make(map[uint64]bool)
@@ -91,23 +93,27 @@ func (s *Service) isDegraded(t *tree.Tx, op *api.TreeOp) bool {
 		}
 		for span := range t.Spans(d.GetContent(), block.Extent{Offset: e.GetSkip(), Length: e.GetLength()}) {
 			if id := span.Segment; !durable[id] && !s.Upkeep.HasQuorum(id, t.Segment(id)) {
-				return true
+				if len(t.Segment(id).GetReplicas()) == 0 {
+					return false, errSavedLost
+				}
+				return true, nil
 			}
 			durable[span.Segment] = true
 		}
 	}
-	return false
+	return false, nil
 }
 
-// expireDrafts frees what writers have left behind.
+// expireDrafts frees what writers and expired sessions have left behind.
 func (s *Service) expireDrafts(ctx context.Context) error {
 	for {
 		op := &api.TreePurge{}
 		err := s.Store.Trees(func(t *tree.Tx) error {
-			op.Slots = t.ExpiredSlots(s.Clock.Now().UnixNano())
+			now := s.Clock.Now().UnixNano()
+			op.Slots, op.Sessions = t.ExpiredSlots(now), t.OldSessions(now)
 			return nil
 		})
-		if err != nil || len(op.GetSlots()) == 0 {
+		if err != nil || len(op.GetSlots())+len(op.GetSessions()) == 0 {
 			return err
 		}
 		if _, err := s.apply(ctx, fsm.Mount{}, &api.TreeOp{Change: &api.TreeOp_Purge{Purge: op}}); err != nil {

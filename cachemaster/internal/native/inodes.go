@@ -186,7 +186,7 @@ func (s *Server) Change(ctx context.Context, asked *api.TreeOp) (*api.TreeChange
 
 func (s *Server) changeReply(ctx context.Context, m fsm.Mount, result *api.TreeResult, rights access.Rights) (*api.TreeChangeReply, error) {
 	if result.GetExpired() {
-		return &api.TreeChangeReply{Expired: true}, nil
+		return &api.TreeChangeReply{Expired: true, NeverMade: result.GetNeverMade()}, nil
 	}
 	var p string
 	s.use.note(m, inodeOf(result), s.Clock.Now())

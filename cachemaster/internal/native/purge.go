@@ -66,7 +66,7 @@ func (s *Service) tick(ctx context.Context, past *ticks) error {
 	}
 	s.use.setCensus(&c)
 	for _, id := range c.expired {
-		if err := s.endSession(ctx, id); err != nil {
+		if err := s.expireSession(ctx, id); err != nil {
 			return err
 		}
 		s.Log.InfoContext(ctx, "a session has expired", "session", id)

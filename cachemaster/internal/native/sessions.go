@@ -74,6 +74,9 @@ func (s *Service) hasSessions() bool {
 // isOthers reports whether a session exists and is not the caller's, for whom it counts as expired.
 func isOthers(t *tree.Tx, c *authz.Caller, id uint64) bool {
 	s := t.Session(id)
+	if s == nil {
+		s = t.ExpiredSession(id)
+	}
 	if s.GetWorker() != "" {
 		return !c.ActsAsWorker()
 	}
@@ -143,6 +146,15 @@ func (s *Server) Release(ctx context.Context, r *api.ReleaseRequest) (*api.Relea
 		err = s.endSession(ctx, r.GetSession())
 	}
 	return &api.ReleaseReply{}, err
+}
+
+func (s *Service) expireSession(ctx context.Context, id uint64) error {
+	if !s.Raft.State().Uses(feature.Savepoints) {
+		return s.endSession(ctx, id)
+	}
+	defer s.waiters.wakeAll()
+	_, err := s.apply(ctx, fsm.Mount{}, &api.TreeOp{Change: &api.TreeOp_ExpireSession{ExpireSession: id}})
+	return err
 }
 
 func (s *Service) endSession(ctx context.Context, id uint64) error {

@@ -6,7 +6,7 @@
 //   - A call is repeated only if that is harmless (Always), or if the master certainly did
 //     not carry it out.
 //   - A call waits for a leader that is slow, but not for one that is silent: it ends when
-//     its context does, or when Config.RetryFor has passed without a leader.
+//     its context does, or when Config.RetryFor has passed without a leader, unless it is outage.Hard.
 //   - SeenIndex never decreases.
 package leader
 
@@ -23,6 +23,7 @@ import (
 
 	"millrace/client/internal/retry"
 	"millrace/internal/errs"
+	"millrace/internal/outage"
 	"millrace/internal/rpcconn"
 	"millrace/internal/rpcerr"
 	"millrace/internal/security"
@@ -38,6 +39,8 @@ const (
 	// two.
 	maxLeaderPause = 200 * time.Millisecond
 )
+
+var errUnanswered = errors.New("no master could answer")
 
 // Config says where the masters are, and how long to wait for them.
 type Config struct {
@@ -229,6 +232,14 @@ func (m *Masters) CallFor(ctx context.Context, each time.Duration, op, path stri
 // Retry runs f against the leader, and repeats it as far as how allows, until it
 // succeeds, fails for good, or Config.RetryFor has passed.
 func (m *Masters) Retry(ctx context.Context, how Repeat, f Func) error {
+	for {
+		if err := m.retry(ctx, how, f); !errors.Is(err, errUnanswered) || !outage.Waits(ctx, err) {
+			return err
+		}
+	}
+}
+
+func (m *Masters) retry(ctx context.Context, how Repeat, f Func) error {
 	budget, cancel := context.WithTimeout(ctx, m.cfg.RetryFor)
 	defer cancel()
 	if how != Always && m.known() == "" {
@@ -291,6 +302,6 @@ func (m *Masters) unanswered(ctx context.Context, addr string, last, ufsErr erro
 	case ufsErr != nil:
 		return ufsErr
 	default:
-		return errs.E(errs.Unavailable, "", "", fmt.Errorf("no master could answer within %v; %s said: %w", m.cfg.RetryFor, addr, last))
+		return errs.E(errs.Unavailable, "", "", fmt.Errorf("%w within %v; %s said: %w", errUnanswered, m.cfg.RetryFor, addr, last))
 	}
 }

@@ -8,6 +8,8 @@ import (
 
 	"github.com/cenkalti/backoff/v5"
 
+	"millrace/internal/errs"
+	"millrace/internal/outage"
 	"millrace/internal/wait"
 )
 
@@ -43,3 +45,12 @@ func (b *Backoff) Wait(ctx context.Context, wake <-chan struct{}) bool {
 
 // Reset starts over with the shortest pause.
 func (b *Backoff) Reset() { b.pauses = nil }
+
+// WhileHard repeats a read of a path for as long as outage.Waits says.
+func WhileHard(ctx context.Context, path string, read func() error) error {
+	for b := (Backoff{}); ; {
+		if err := read(); !outage.Waits(ctx, errs.Wrap(err, "read", path)) || !b.Wait(ctx, nil) {
+			return err
+		}
+	}
+}

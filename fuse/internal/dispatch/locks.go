@@ -1,6 +1,7 @@
 package dispatch
 
 import (
+	"cmp"
 	"errors"
 	"syscall"
 
@@ -25,7 +26,18 @@ func (l lockedFile) Commit(exclusive bool) error {
 	if !exclusive && !l.Writes {
 		return nil
 	}
-	return errorOf(l.Ops.CommitToUnlock())
+	return commitToUnlock(l.Handle)
+}
+
+func commitToUnlock(files ...*openfile.Handle) (err error) {
+	for i, h := range files {
+		status := h.Ops.CommitToUnlock()
+		if status == openfile.CommitTimedOut {
+			return &locktable.CommitTimeoutError{Again: func() error { return commitToUnlock(files[i:]...) }}
+		}
+		err = cmp.Or(err, errorOf(status))
+	}
+	return err
 }
 
 func errorOf(status gofuse.Status) error {
@@ -43,7 +55,7 @@ func (d *dispatcher) lockStatus(h *openfile.Handle, err error) gofuse.Status {
 		return gofuse.Status(errno)
 	}
 	switch status := d.Faults.Status("lock", h.Ops.Path(), err); {
-	case err == nil, errors.Is(err, locktable.ErrLost), errors.Is(err, errs.Stale):
+	case err == nil, errors.Is(err, locktable.ErrLost), errors.Is(err, errs.Stale), errors.As(err, new(*locktable.CommitTimeoutError)):
 		return status
 	default:
 		return gofuse.Status(syscall.ENOLCK)

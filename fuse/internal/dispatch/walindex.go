@@ -3,6 +3,7 @@ package dispatch
 import (
 	"cmp"
 	"iter"
+	"slices"
 	"strings"
 
 	"millrace/fuse/internal/locktable"
@@ -53,9 +54,6 @@ func (w walIndex) Refresh(flock bool) (err error) {
 	return err
 }
 
-func (w walIndex) Commit(bool) (err error) {
-	for h := range w.handles() {
-		err = cmp.Or(err, lockedFile{h}.Commit(false))
-	}
-	return err
+func (w walIndex) Commit(bool) error {
+	return commitToUnlock(slices.DeleteFunc(slices.Collect(w.handles()), func(h *openfile.Handle) bool { return !h.Writes })...)
 }

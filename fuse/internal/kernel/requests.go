@@ -101,12 +101,8 @@ func (r *Requests) look() bool {
 	r.watching = len(active) > 0
 	r.mu.Unlock()
 	for _, q := range active {
-		select {
-		case <-q.interrupt:
-			if doomed(q.pid) {
-				q.cancel()
-			}
-		default:
+		if IsKilled(q.interrupt, q.pid) {
+			q.cancel()
 		}
 	}
 	return len(active) > 0

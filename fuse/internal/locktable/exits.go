@@ -105,7 +105,7 @@ func (f *File) freeIfExited(h *holder) bool {
 	d := h.watch.holders[h]
 	f.t.mu.Unlock()
 	_ = f.unlock(h, filelock.Range{End: filelock.EOF}, d) // no program waits for it, and it was logged
-	return true
+	return h.late == nil
 }
 
 // freeExitedFor frees the locks of ended processes that a request would wait for, or take for its own.

@@ -263,6 +263,9 @@ func (f *File) try(ctx context.Context, r *Request) (*refusal, error) {
 	}
 	defer f.end()
 	f.freeExitedFor(r)
+	if err := f.finishUnlocks(); err != nil {
+		return nil, err
+	}
 	h := f.holderOf(r)
 	if h.isLost() {
 		return nil, ErrLost
@@ -345,7 +348,7 @@ func common(before, after filelock.Set) filelock.Set {
 	return before
 }
 
-// Unlock frees the range of r. It does so also if it fails, unless that would take too many ranges.
+// Unlock frees the range of r. It does so also if it fails, perhaps later, unless that would take too many ranges.
 func (f *File) Unlock(r *Request) error {
 	return f.unlockAll(func(h *holder) bool { return h.owner == r.Owner }, r.Range, r.Descriptor)
 }
@@ -392,6 +395,10 @@ func (f *File) matching(which func(*holder) bool) (all []*holder) {
 
 // unlock commits, and frees a range. The caller has the turn.
 func (f *File) unlock(h *holder, r filelock.Range, d Descriptor) (err error) {
+	if h.late != nil {
+		h.late.left = h.late.left.Without(r)
+		return h.finishUnlock()
+	}
 	freed, left := h.ranges.Within(r), h.ranges.Without(r)
 	if len(freed) == 0 {
 		return nil
@@ -402,7 +409,7 @@ func (f *File) unlock(h *holder, r filelock.Range, d Descriptor) (err error) {
 	if h.isPublished() {
 		err = d.Commit(freed.HasExclusive())
 	}
-	h.shrink(left)
+	h.free(left, err)
 	if err = cmp.Or(err, f.releaseIdleClaim(d)); session != 0 && session != f.t.cluster.Session() {
 		f.t.mu.Lock()
 		defer f.t.mu.Unlock()

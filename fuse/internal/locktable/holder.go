@@ -30,6 +30,8 @@ type holder struct {
 	ranges  filelock.Set
 	session uint64 // in which the masters have them, or the claim that covers them; else 0
 
+	late *lateUnlock // may be nil; guarded by the turn alone
+
 	handle    uint64 // of the open file by which it locked last
 	knownOpen bool   // no RELEASE of that can be under way
 	reported  bool   // as lost

@@ -159,7 +159,13 @@ func (t *Table) Run(ctx context.Context) {
 		}
 		unsure := slices.Collect(maps.Keys(t.unsure))
 		t.mu.Unlock()
-		inTurn(ctx, unsure, func(h *holder) { _, _ = h.publish(ctx, h.ranges) }) // after a failure it stays unsure
+		inTurn(ctx, unsure, func(h *holder) { // after a failure it stays unsure
+			if h.late != nil {
+				_ = h.finishUnlock()
+			} else {
+				_, _ = h.publish(ctx, h.ranges)
+			}
+		})
 	}
 }
 

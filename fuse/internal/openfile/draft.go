@@ -2,10 +2,15 @@ package openfile
 
 import (
 	"context"
+	"errors"
 	"maps"
 	"sync"
+	"syscall"
+
+	gofuse "github.com/hanwen/go-fuse/v2/fuse"
 
 	"millrace/client"
+	"millrace/internal/errs"
 	"millrace/internal/fairshare"
 )
 
@@ -73,4 +78,16 @@ func (d *Draft) Owes(owner uint64) (written, onlyEmptied bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return d.authors[owner] > 0 || d.authors[Anybody] > 0, d.changes > d.committed && len(d.authors) == 0
+}
+
+// CommitTimedOut is what Ops.CommitToUnlock returns for a commit that may still succeed.
+const CommitTimedOut = gofuse.Status(syscall.ETIMEDOUT)
+
+// Incomplete returns the error for the commit of a rewrite whose last write has failed.
+func Incomplete(why error) error {
+	kind := errs.Unknown
+	if errors.Is(why, errs.NoSpace) {
+		kind = errs.NoSpace
+	}
+	return errs.Errorf(kind, "a write has failed, so the file keeps its old bytes")
 }

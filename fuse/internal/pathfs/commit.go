@@ -4,7 +4,10 @@ import (
 	gofuse "github.com/hanwen/go-fuse/v2/fuse"
 
 	"millrace/fuse/internal/fileattr"
+	"millrace/fuse/internal/openfile"
 	"millrace/fuse/internal/pathlock"
+	"millrace/internal/errs"
+	"millrace/internal/outage"
 )
 
 // sync is commit for a caller without the path lock.
@@ -13,23 +16,43 @@ func (w *Through) sync(d *draft) gofuse.Status {
 	return w.commit(d)
 }
 
-// commit returns when the under-store has what was written. A draft that fails loses its
+// commit returns when the under-store has what was written. A draft that fails for good loses its
 // name, so that new opens find what the under-store has. The caller holds the path lock.
 func (w *Through) commit(d *draft) gofuse.Status {
 	changes, dirty := d.writer.Progress()
 	if !dirty {
 		return gofuse.OK
 	}
-	w.confirmLocks(d)
-	err := d.writer.Sync()
+	err := w.checkCommit(d)
+	if err == nil {
+		err = d.writer.Sync()
+	}
 	if err == nil {
 		w.stored(d, changes)
 		w.touchDirOf(d.node)
 		return gofuse.OK
 	}
+	if d.holds.Load() > 0 && (outage.Is(err) || d.isIncomplete()) && d.writer.Err() == nil {
+		return w.Faults.ChangeStatus("commit", d.node.path(), err)
+	}
+	d.writer.Fail(err)
 	d.failed.Store(true)
 	w.unname(d)
 	return w.refused("commit", d.node.path(), err)
+}
+
+// checkCommit returns why a draft cannot be committed. One that is closed does not wait for its worker again.
+func (w *Through) checkCommit(d *draft) error {
+	if err := d.writer.Paused(); err != nil && d.holds.Load() == 0 {
+		return err
+	}
+	if err := d.writer.Ready(); err != nil {
+		return err
+	}
+	if d.isIncomplete() {
+		return openfile.Incomplete(errs.Unavailable)
+	}
+	return w.Locks.Confirm(w.Req.Life, d.node.lockKey())
 }
 
 // unname has lookups find what the under-store has in place of a draft. Its locks stay with the path.

@@ -22,9 +22,10 @@ type draft struct {
 	ino     uint64
 	// apart says that readers have stayed behind on another node. Then the file gets
 	// another inode number in the end, by which tail -F learns of it.
-	apart  bool
-	ended  chan struct{}
-	failed atomic.Bool
+	apart      bool
+	ended      chan struct{}
+	failed     atomic.Bool
+	incomplete atomic.Bool // its last write has timed out
 	// invalidations counts those of its path since its version was known to be the newest.
 	invalidations atomic.Uint64
 	superseded    atomic.Bool // it has lost its name to a newer version
@@ -68,6 +69,12 @@ func (d *draft) wrote(author uint64) {
 	defer d.mu.Unlock()
 	d.writer.Changed(author)
 	d.changed, d.pending.MTime = now, &now
+}
+
+// isIncomplete reports whether a commit would replace the file by one that lacks its end.
+func (d *draft) isIncomplete() bool {
+	emptied, _ := d.writer.Rewriting()
+	return emptied && d.incomplete.Load()
 }
 
 // setAttr changes attributes.

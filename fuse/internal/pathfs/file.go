@@ -11,6 +11,7 @@ import (
 	"millrace/fuse/internal/openfile"
 	"millrace/fuse/internal/pathlock"
 	"millrace/internal/errs"
+	"millrace/internal/outage"
 )
 
 // openFile is an open descriptor of a path node, and implements openfile.Ops. A reader is of one
@@ -91,6 +92,10 @@ func (o *openFile) VersionGone() (repeated bool) {
 func (o *openFile) Write(in *gofuse.WriteIn, data []byte) (int, gofuse.Status) {
 	_, n, err := o.draft.writer.Apply(in, data)
 	o.draft.wrote(openfile.AuthorOf(in))
+	timedOut := outage.Is(err) && o.draft.writer.Err() == nil
+	if o.draft.incomplete.Store(timedOut); timedOut && n > 0 {
+		return n, gofuse.OK
+	}
 	return n, o.fs.Through.draftStatus("write", o.draft, err)
 }
 
@@ -119,7 +124,11 @@ func (o *openFile) Flush(in *gofuse.FlushIn) gofuse.Status {
 	return status
 }
 
-func (o *openFile) Fsync() gofuse.Status {
+func (o *openFile) Fsync() gofuse.Status { return o.sync(false) }
+
+func (o *openFile) CommitToUnlock() gofuse.Status { return o.sync(true) }
+
+func (o *openFile) sync(toUnlock bool) gofuse.Status {
 	v, _ := o.fs.table.state(o.node)
 	if v.draft == nil && !o.node.removed.Load() {
 		v.draft = o.fs.table.draftAt(o.node.path(), false)
@@ -127,7 +136,14 @@ func (o *openFile) Fsync() gofuse.Status {
 	if v.draft == nil {
 		return gofuse.OK
 	}
-	return o.fs.Through.sync(v.draft)
+	if toUnlock && v.draft.isIncomplete() {
+		v.draft.writer.Fail(openfile.Incomplete(errs.Unavailable))
+	}
+	status := o.fs.Through.sync(v.draft)
+	if toUnlock && status != gofuse.OK && !v.draft.failed.Load() {
+		return openfile.CommitTimedOut
+	}
+	return status
 }
 
 func (o *openFile) Release() {

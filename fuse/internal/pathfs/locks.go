@@ -109,16 +109,7 @@ func (w *Through) mayBeMisnamed(n *node) bool {
 	return e == nil || !w.table.stillIs(n, e)
 }
 
-// confirmLocks comes before a commit. It fails the writer unless the file's locks still hold.
-func (w *Through) confirmLocks(d *draft) {
-	if err := w.Locks.Confirm(w.Req.Life, d.node.lockKey()); err != nil {
-		d.writer.Fail(err)
-	}
-}
-
 // confirmLocksAt comes before the file at a path is renamed, replaced or removed.
 func (w *Through) confirmLocksAt(p string) error {
 	return w.Locks.Confirm(w.Req.Life, locktable.Key{Path: p})
 }
-
-func (o *openFile) CommitToUnlock() gofuse.Status { return o.Fsync() }

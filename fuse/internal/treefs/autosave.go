@@ -111,7 +111,7 @@ func (n *node) whileUnsaved(f func(*node)) {
 }
 
 func (t *FS) saveByTime(n *node) {
-	if time.Since(n.open.draft.refused) >= saveAfter {
+	if d := n.open.draft; time.Since(d.refused) >= saveAfter && d.Paused() == nil {
 		t.save(n)
 	}
 }
@@ -139,7 +139,7 @@ func (t *FS) cutOff(ctx context.Context) {
 // old version, unless it is a log.
 func (t *FS) End() {
 	defer t.stopWriting()
-	for _, step := range []func(*node){t.save, t.putAside} {
+	for _, step := range []func(*node){t.save, t.endDraft} {
 		var all errgroup.Group
 		all.SetLimit(maxSaving)
 		for _, n := range t.nodes.unsaved(func(*node) bool { return true }) {
@@ -152,15 +152,23 @@ func (t *FS) End() {
 	}
 }
 
-// putAside ends a draft, and keeps a rewrite for recovery.
-func (t *FS) putAside(n *node) {
+// endDraft keeps a rewrite for recovery.
+func (t *FS) endDraft(n *node) {
 	d := n.open.draft
 	defer d.Abort()
-	switch _, pending := d.Rewriting(); {
+	switch {
 	case n.isRemoved(), d.Size() == 0:
-	case pending && !d.Outgrown() && t.Leader.Commit(d.Writer, client.CommitOptions{Aside: true}) == nil:
+	case t.putAside(n):
 		t.Log.Warn("the mount ended while a file was rewritten, which keeps its old version; `millrace recovery ls` has the new bytes", slog.String("path", n.path()))
 	default:
 		t.Log.Warn("the mount ended while a file was written; what was not closed or synced is lost", slog.String("path", n.path()))
 	}
+}
+
+// putAside reports whether it has made a recovery file of a rewrite.
+func (t *FS) putAside(n *node) bool {
+	d := n.open.draft
+	err := d.Ready()
+	_, pending := d.Rewriting()
+	return err == nil && pending && !d.Outgrown() && t.Leader.Commit(d.Writer, client.CommitOptions{Aside: true}) == nil
 }

@@ -9,7 +9,9 @@ import (
 	gofuse "github.com/hanwen/go-fuse/v2/fuse"
 
 	"millrace/client"
+	"millrace/fuse/internal/openfile"
 	"millrace/internal/errs"
+	"millrace/internal/outage"
 )
 
 const noSpace = gofuse.Status(syscall.ENOSPC)
@@ -27,7 +29,9 @@ const (
 // commit returns when the tree has what was written to a node with a draft. io is held.
 func (t *FS) commit(n *node, by cause) gofuse.Status {
 	d := n.open.draft
-	status := t.failed("commit", n, t.store(n, by))
+	err := t.store(n, by)
+	status := t.failed("commit", n, err)
+	d.timedOut = outage.Is(err) && d.Err() == nil
 	if d.refused = (time.Time{}); status == noSpace {
 		d.refused = time.Now()
 	}
@@ -40,7 +44,7 @@ func (t *FS) commit(n *node, by cause) gofuse.Status {
 	if d.closed = d.closed || by == byClose && d.Size() > 0; !d.unfinished || n.isRemoved() {
 		return gofuse.OK
 	}
-	err := t.Leader.Closed(t.writing, n.mount, n.inode)
+	err = t.Leader.Closed(t.writing, n.mount, n.inode)
 	if d.unfinished = err != nil; errs.KindOf(err) == errs.Stale { // it was removed
 		return gofuse.OK
 	}
@@ -57,12 +61,12 @@ func (d *draft) options(by cause) client.CommitOptions {
 
 func (t *FS) store(n *node, by cause) error {
 	d, u := n.open.draft, n.unsaved
-	if u == nil || d.Err() != nil {
-		return d.Err()
+	if err := d.Ready(); u == nil || err != nil {
+		return err
 	}
 	rewrites := d.rewrites()
-	if rewrites && d.incomplete && by != byMount {
-		return errs.Errorf(errs.NoSpace, "a write has failed, so the file keeps its old bytes")
+	if rewrites && d.incomplete != nil && by != byMount {
+		return openfile.Incomplete(d.incomplete)
 	}
 	d.displaces = d.displaces || rewrites && n.version.Size >= minPinned
 	times := client.AttrChange{MTime: new(u.mtime)} // which programs may have seen

@@ -8,6 +8,7 @@ import (
 
 	"millrace/client"
 	"millrace/fuse/internal/openfile"
+	"millrace/internal/outage"
 )
 
 // draft is that of a live node. Its changes count as committed when a commit has left it finished.
@@ -19,9 +20,11 @@ type draft struct {
 	wrote   bool // ever
 	// unfinished says that write-back waits for a close: the file was made, or last committed, without one.
 	unfinished bool
-	closed     bool      // a close has committed it, so a close may not be the last
-	displaces  bool      // it has replaced a version to which readers may be pinned
-	incomplete bool      // the last write has failed
+	closed     bool  // a close has committed it, so a close may not be the last
+	displaces  bool  // it has replaced a version to which readers may be pinned
+	incomplete error // why the last write has failed; nil if it has not
+	timedOut   bool  // the last commit has, and may still succeed
+	lingers    bool
 	refused    time.Time // when the last commit has found no space; zero if it has not
 	lateCut    bool      // such a commit was that of an ftruncate(2) which shortens the file
 	reserves   bool      // it has reserved space
@@ -85,17 +88,24 @@ func (t *FS) enterLive(o *openFile, by *gofuse.Caller, flags uint32, fence uint6
 	return t.empty(n)
 }
 
-// leaveDraft takes a writer's hold back. io is held.
-func (t *FS) leaveDraft(n *node) {
+// leaveDraft takes a writer's hold back. It reports false if the draft has to linger. io is held.
+func (t *FS) leaveDraft(n *node) bool {
 	d := n.open.draft
-	if d.holders--; d.holders > 0 {
-		return
-	}
-	if n.open.count == 0 && n.isRemoved() {
+	switch d.holders--; {
+	case d.holders > 0:
+		return true
+	case n.open.count == 1 && n.isRemoved():
 		n.discarded.Store(true)
 		t.Leader.Finish(d.Writer)
-	} else if !d.wasJustRefused() && t.commit(n, byLastClose) == gofuse.OK { // no program waits for the answer: a failure is logged
+	case d.Paused() != nil:
+		return false
+	case d.wasJustRefused():
+	case t.commit(n, byLastClose) == gofuse.OK: // no program waits for the answer: a failure is logged
 		t.markClosed(n)
+	case d.timedOut:
+		return false
+	case outage.Is(d.incomplete):
+		_ = t.putAside(n) // the commit has logged it
 	}
 	d.Abort()
 	n.open.draft = nil
@@ -106,6 +116,7 @@ func (t *FS) leaveDraft(n *node) {
 	if n.mu.Unlock(); lost {
 		t.dropPages(n)
 	}
+	return true
 }
 
 // isRemoved reports whether what is written to an open node needs no commit.

@@ -8,6 +8,7 @@ import (
 
 	"millrace/fuse/internal/openfile"
 	"millrace/internal/errs"
+	"millrace/internal/outage"
 )
 
 // openFile is an open descriptor of a tree node, and implements openfile.Ops. It has a version of its
@@ -58,7 +59,10 @@ func (o *openFile) Write(in *gofuse.WriteIn, data []byte) (int, gofuse.Status) {
 	d.Fence(fence)
 	end := d.Size()
 	at, written, err := d.Apply(in, data)
-	if d.incomplete = errors.Is(err, errs.NoSpace) && written < len(data); err != nil && (written == 0 || d.Err() != nil) {
+	if d.incomplete = nil; written < len(data) && (errors.Is(err, errs.NoSpace) || outage.Is(err)) {
+		d.incomplete = err
+	}
+	if err != nil && (written == 0 || d.Err() != nil) {
 		return 0, t.failed("write", n, err)
 	}
 	d.pace.note(at == end, written, time.Now())
@@ -97,8 +101,15 @@ func (o *openFile) sync(lastChance bool) gofuse.Status {
 		return gofuse.OK
 	}
 	status := t.commit(n, bySync)
-	if status == noSpace && lastChance {
-		n.open.draft.Fail(errs.Errorf(errs.NoSpace, "there was no space for what was written under a lock").WithHint("open the file again"))
+	switch d := n.open.draft; {
+	case !lastChance, status == gofuse.OK:
+	case d.timedOut:
+		return openfile.CommitTimedOut
+	case outage.Is(d.incomplete) && d.rewrites():
+		t.putAside(n)
+		d.Fail(d.incomplete)
+	case status == noSpace:
+		d.Fail(errs.Errorf(errs.NoSpace, "there was no space for what was written under a lock").WithHint("open the file again"))
 	}
 	return status
 }

@@ -249,6 +249,13 @@ func (t *table) retire(n *node) {
 	}
 }
 
+// hold counts a reference of the mount itself.
+func (t *table) hold(n *node) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	n.lookups++
+}
+
 func (t *table) forget(n *node, count uint64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

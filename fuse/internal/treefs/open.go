@@ -95,6 +95,7 @@ func (t *FS) enter(ctx context.Context, n *node, e *client.Entry, by *gofuse.Cal
 		return nil, "", err
 	}
 	defer n.io.Unlock()
+	t.dropLingering(n, flags)
 	e = t.orOwn(e)
 	if !t.fits(n, e, flags) && !insist {
 		t.nodes.retire(n)
@@ -237,13 +238,18 @@ func (t *FS) leave(o *openFile) {
 }
 
 func (t *FS) leaveLocked(o *openFile) {
-	n := o.node
+	o.node.setReading(o, false)
+	t.closeNode(o.node, o.Writes)
+}
+
+// closeNode takes an open back, unless its draft lingers. io is held.
+func (t *FS) closeNode(n *node, writes bool) {
 	open := n.open
-	n.setReading(o, false)
-	if open.count--; o.Writes && open.draft != nil {
-		t.leaveDraft(n)
+	if writes && open.draft != nil && !t.leaveDraft(n) {
+		t.linger(n)
+		return
 	}
-	if open.count > 0 {
+	if open.count--; open.count > 0 {
 		return
 	}
 	t.Files.Passthrough.Release(open.backing)

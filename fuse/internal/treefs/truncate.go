@@ -11,6 +11,7 @@ import (
 	"millrace/client"
 	"millrace/fuse/internal/openfile"
 	"millrace/internal/errs"
+	"millrace/internal/outage"
 )
 
 // empty is O_TRUNC of a node that has a draft, and is at the newest version. io is held.
@@ -22,7 +23,7 @@ func (t *FS) empty(n *node) error {
 	if err := t.Leader.Empty(d.Writer, func() { t.saveNow(n) }); err != nil {
 		return err
 	}
-	d.pace, d.incomplete, d.lateCut, d.refused = pace{}, false, false, time.Time{}
+	d.pace, d.incomplete, d.lateCut, d.refused = pace{}, nil, false, time.Time{}
 	n.edited(0, openfile.Nobody)
 	return nil
 }
@@ -65,16 +66,20 @@ func (t *FS) resize(n *node, in *gofuse.SetAttrIn) (status gofuse.Status) {
 	d.Fence(fence)
 	rewrote, shortens := d.rewrites(), int64(in.Size) < d.Size()
 	if err := t.setSize(n, int64(in.Size)); err != nil {
+		if outage.Is(err) && d.Size() == int64(in.Size) { // the writer goes on with it
+			n.edited(0, in.LockOwner)
+			d.lateCut = d.lateCut || shortens && !rewrote
+		}
 		return t.failed("truncate", n, err)
 	}
-	d.incomplete = false
+	d.incomplete = nil
 	if n.edited(0, in.LockOwner); byName { // no close follows
 		return t.commit(n, byClose)
 	}
 	if rewrote || d.Outgrown() || n.isRemoved() {
 		return gofuse.OK
 	}
-	if status := t.commit(n, byMount); d.Err() != nil {
+	if status := t.commit(n, byMount); d.Err() != nil || d.timedOut {
 		return status
 	}
 	d.lateCut = n.unsaved != nil && (d.lateCut || shortens)
@@ -96,12 +101,12 @@ func (t *FS) setSize(n *node, size int64) (err error) {
 // checkLateCut ends a draft whose truncation would erase what others have written since its call. io is held.
 func (t *FS) checkLateCut(n *node) error {
 	d := n.open.draft
-	if !d.lateCut {
+	if !d.lateCut || d.Entry() != n.version { // a commit that had timed out has made it
 		return nil
 	}
 	e, err := t.Leader.Stat(t.writing, n.inode)
 	if err == nil && n.isOlder(e) {
-		err = errs.Errorf(errs.NoSpace, "there was no space to commit a truncation, and another host has written since").WithHint("open the file again")
+		err = errs.Errorf(errs.NoSpace, "a truncation could not be committed at once, and another host has written since").WithHint("open the file again")
 		d.Fail(err)
 	}
 	return err

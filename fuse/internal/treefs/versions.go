@@ -79,7 +79,7 @@ func (n *node) hear(e *client.Entry) {
 
 // follow moves an open node to the version that it has heard of. After a failure it stays where it is. io is held.
 func (t *FS) follow(n *node) {
-	if e, d := n.next(), n.open.draft; e != nil && (d == nil || !d.wasJustRefused()) {
+	if e, d := n.next(), n.open.draft; e != nil && (d == nil || !d.wasJustRefused() && d.Paused() == nil) {
 		t.catchUp(n, e, "read")
 	}
 }

@@ -1,0 +1,267 @@
+package cluster
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+
+	"golang.org/x/sync/errgroup"
+	"golang.org/x/sys/unix"
+
+	"millrace/internal/must"
+	"millrace/internal/testmode"
+)
+
+// Tests that have files open during an outage are not parallel: the processes of others would inherit them, and wait.
+
+// outages is a cluster with short timeouts, and two mounts.
+type outages struct {
+	*native
+
+	mount      *Process
+	dir, other string
+}
+
+// startOutages has the directories on a native path, or on one with that value of the option write.
+func startOutages(t *testing.T, mode string, hard bool) *outages {
+	t.Helper()
+	n, at := prepareNative(t, 1, 1, func(cfg *Config) {
+		cfg.Env = append(cfg.Env, "MILLRACE_WORKER_UPLOAD_STALL=2s", "MILLRACE_CLIENT_RETRY_FOR=2s", "MILLRACE_CLIENT_READ_RETRY_FOR=2s", fmt.Sprint("MILLRACE_FUSE_HARD=", hard))
+	}).begin(t), "/scratch"
+	if mode != "native" {
+		at = "/" + mode
+		n.run(t, "ufs", "add", at, "file://"+t.TempDir(), "--ufs-opt", "write="+mode)
+	}
+	m := n.mountOn(t, 0)
+	return &outages{n, m, m.MountPoint + at + "/", n.mountOn(t, 0).MountPoint + at + "/"}
+}
+
+func (o *outages) without(t *testing.T, role string, meanwhile func()) {
+	t.Helper()
+	p := map[string]*Process{"master": o.Masters()[0], "worker": o.Workers()[0]}[role]
+	must.OK(t, p.Pause())
+	defer func() { must.OK(t, p.Resume()) }()
+	meanwhile()
+}
+
+func (o *outages) awaitFile(t *testing.T, name, want string) {
+	t.Helper()
+	must.Eventually(t, name+" has its bytes", func() bool {
+		got, _ := os.ReadFile(o.other + name)
+		return string(got) == want
+	})
+}
+
+// written returns an open file with changes that the mount has not sent.
+func (o *outages) written(t *testing.T, name string, flags int) *os.File {
+	t.Helper()
+	putFile(t, o.dir+name, []byte("old,"))
+	f := openFile(t, o.dir+name, os.O_RDWR|flags)
+	must.OK(t, second(f.WriteString("before,")))
+	return f
+}
+
+// eachOutage leaves all but one combination to the full suite.
+func eachOutage(t *testing.T, hard bool, test func(t *testing.T, o *outages, role string)) {
+	t.Helper()
+	for _, mode := range []string{"native", "back", "through"}[:testmode.Size(1, 3)] {
+		for _, role := range []string{"worker", "master"}[:testmode.Size(1, 2)] {
+			t.Run(mode+" without "+role, func(t *testing.T) { test(t, startOutages(t, mode, hard), role) })
+		}
+	}
+}
+
+func wantTimeouts(t *testing.T, calls ...func() error) {
+	t.Helper()
+	var all errgroup.Group
+	for i, call := range calls {
+		all.Go(func() error {
+			if err := call(); !errors.Is(err, unix.EIO) {
+				return errors.Join(fmt.Errorf("call %d is not EIO", i), err)
+			}
+			return nil
+		})
+	}
+	must.OK(t, all.Wait())
+}
+
+// awaitSync repeats an fsync, which may still time out just after an outage.
+func awaitSync(t *testing.T, f *os.File) {
+	t.Helper()
+	must.Eventually(t, f.Name()+" is synced", func() bool { return f.Sync() == nil })
+}
+
+// fill writes until that fails, and returns what was taken.
+func fill(f *os.File) ([]byte, error) {
+	data := content("fill", beyondJournal)
+	n, err := f.Write(data)
+	return data[:n], err
+}
+
+func TestATimeoutEndsNoFile(t *testing.T) {
+	eachOutage(t, false, func(t *testing.T, o *outages, role string) {
+		t.Helper()
+		log, state := o.written(t, "log", os.O_APPEND), o.written(t, "state", os.O_TRUNC)
+		o.without(t, role, func() { wantTimeouts(t, log.Sync, state.Sync) })
+		for _, f := range []*os.File{log, state} {
+			awaitSync(t, f)
+			must.OK(t, errors.Join(second(f.WriteString("after")), f.Close()))
+		}
+		wantFile(t, o.other+"log", []byte("old,before,after"))
+		wantFile(t, o.other+"state", []byte("before,after"))
+	})
+}
+
+func TestWritesAndTruncationsThatTimeOut(t *testing.T) {
+	testmode.Long(t)
+	for _, mode := range []string{"native", "back", "through"} {
+		t.Run(mode, func(t *testing.T) {
+			o := startOutages(t, mode, false)
+			grown, cut, torn := o.written(t, "grown", os.O_APPEND), o.written(t, "cut", os.O_APPEND), o.written(t, "torn", os.O_TRUNC)
+			must.OK(t, cut.Sync())
+			var taken []byte
+			o.without(t, "worker", func() {
+				wantTimeouts(t, func() (err error) { taken, err = fill(grown); return err }, func() error { return cut.Truncate(6) },
+					func() error { return second(fill(torn)) })
+				wantTimeouts(t, func() error { return second(cut.WriteString("refused")) })
+			})
+			for _, f := range []*os.File{grown, cut} {
+				awaitSync(t, f)
+				must.OK(t, errors.Join(second(f.WriteString("after")), f.Close()))
+			}
+			wantFile(t, o.other+"grown", slices.Concat([]byte("old,before,"), taken, []byte("after")))
+			wantFile(t, o.other+"cut", []byte("old,beafter"))
+			wantError(t, torn.Close(), unix.EIO)
+			must.Eventually(t, "the rewrite is kept", func() bool { return strings.Contains(o.run(t, "recovery", "ls"), "torn") })
+			wantFile(t, o.other+"torn", []byte("old,"))
+		})
+	}
+}
+
+func TestAFileThatIsClosedInAnOutageIsCommittedLater(t *testing.T) {
+	testmode.Long(t)
+	for _, role := range []string{"master", "worker"} {
+		t.Run(role, func(t *testing.T) {
+			o := startOutages(t, "back", false)
+			log, state, again := o.written(t, "log", os.O_APPEND), o.written(t, "state", os.O_TRUNC), o.written(t, "again", os.O_TRUNC)
+			o.without(t, role, func() { wantTimeouts(t, log.Close, state.Close, again.Close) })
+			must.Eventually(t, "it is written again", func() bool { return os.WriteFile(o.dir+"again", []byte("new"), 0o644) == nil })
+			o.awaitFile(t, "log", "old,before,")
+			o.awaitFile(t, "state", "before,")
+			o.run(t, "flush", "/back")
+			wantFile(t, o.other+"again", []byte("new"))
+		})
+	}
+}
+
+func TestALockStaysUntilItsLateCommit(t *testing.T) {
+	testmode.Long(t)
+	for _, mode := range []string{"native", "through"} {
+		t.Run(mode, func(t *testing.T) {
+			o := startOutages(t, mode, false)
+			f := o.written(t, "f", os.O_APPEND)
+			next := openFile(t, o.other+"f", os.O_RDWR)
+			lock := func(f *os.File, how int) error { return unix.Flock(int(f.Fd()), how|unix.LOCK_NB) }
+			must.OK(t, lock(f, unix.LOCK_EX))
+			must.OK(t, second(f.WriteString("locked")))
+			o.without(t, "worker", func() {
+				wantError(t, lock(f, unix.LOCK_UN), unix.EIO)
+				wantError(t, lock(next, unix.LOCK_EX), unix.EAGAIN)
+			})
+			must.Eventually(t, "the lock is free", func() bool { return lock(next, unix.LOCK_EX) == nil })
+			wantBytes(t, next, []byte("old,before,locked"))
+		})
+	}
+}
+
+// job starts a script, and returns at its first output. It reads a line when proceed is called.
+func (o *outages) job(t *testing.T, script string) (_ *exec.Cmd, proceed func()) {
+	t.Helper()
+	cmd := exec.CommandContext(t.Context(), "sh", "-ec", `cd "$0"; `+script, o.dir)
+	in, err := cmd.StdinPipe()
+	must.OK(t, err)
+	out, err := cmd.StdoutPipe()
+	must.OK(t, errors.Join(err, cmd.Start()))
+	must.OK(t, second(out.Read(make([]byte, 1))))
+	return cmd, func() { must.OK(t, second(fmt.Fprintln(in))) }
+}
+
+func TestHardMount(t *testing.T) {
+	t.Parallel()
+	eachOutage(t, true, func(t *testing.T, o *outages, role string) {
+		t.Helper()
+		var all []*exec.Cmd
+		var starts []func()
+		for _, script := range []string{
+			`exec 3>&1 >closing; printf a; echo >&3; read x; exec >&-; read x`,
+			`exec 3>&1 >exiting; printf b; echo >&3; read x; read x`,
+			`mkdir d; printf old >d/f; echo; read x; cp d/f d/tmp; sync d/tmp; mv d/tmp d/copy; flock d/copy ls d`,
+		} {
+			cmd, proceed := o.job(t, script)
+			all, starts = append(all, cmd), append(starts, proceed)
+		}
+		o.without(t, role, func() {
+			for _, proceed := range starts {
+				proceed()
+			}
+			must.Eventually(t, "calls outlast their timeout", func() bool { return strings.Contains(o.mount.LogTail(), "still trying") })
+			var ended atomic.Int32
+			for _, cmd := range all[:2] {
+				must.OK(t, cmd.Process.Signal(unix.SIGTERM))
+				go func() { _ = cmd.Wait(); ended.Add(1) }()
+			}
+			must.Eventually(t, "the killed programs end", func() bool { return ended.Load() == 2 })
+		})
+		must.OK(t, all[2].Wait())
+		for name, want := range map[string]string{"closing": "a", "exiting": "b", "d/copy": "old"} {
+			o.awaitFile(t, name, want)
+		}
+	})
+}
+
+func TestAHardMountStopsInAnOutage(t *testing.T) {
+	testmode.Long(t)
+	t.Parallel()
+	o := startOutages(t, "native", true)
+	cmd, proceed := o.job(t, `exec 3>&1 >f; printf a; echo >&3; read x; mkdir d`)
+	o.without(t, "master", func() {
+		proceed()
+		must.Eventually(t, "it waits", func() bool { return strings.Contains(o.mount.LogTail(), "still trying") })
+		must.OK(t, o.mount.Terminate(waitTimeout))
+		if cmd.Wait() == nil {
+			t.Error("the program has got no error")
+		}
+	})
+}
+
+// TestChangesOutliveTheSessionOfTheirMount pauses a mount in the middle of changes that fail if they are made twice.
+func TestChangesOutliveTheSessionOfTheirMount(t *testing.T) {
+	testmode.Long(t)
+	o := startOutages(t, "native", true)
+	f := o.written(t, "f", os.O_TRUNC)
+	var all errgroup.Group
+	var rounds atomic.Int32
+	var over atomic.Bool
+	for i := range 16 {
+		dir := fmt.Sprint(o.dir, i)
+		must.OK(t, os.Mkdir(dir, 0o755))
+		all.Go(func() (err error) {
+			for ; err == nil && !over.Load(); rounds.Add(1) {
+				err = errors.Join(unix.Mkdir(dir+"/a", 0o755), unix.Rename(dir+"/a", dir+"/b"), unix.Rmdir(dir+"/b"))
+			}
+			return err
+		})
+	}
+	must.Eventually(t, "they are busy", func() bool { return rounds.Load() > 100 })
+	must.OK(t, o.mount.Pause())
+	o.awaitExpiry(t)
+	over.Store(true)
+	must.OK(t, errors.Join(o.mount.Resume(), all.Wait(), f.Close()))
+	wantFile(t, o.other+"f", []byte("before,"))
+	o.run(t, "fsck")
+}
