@@ -519,7 +519,7 @@ type DraftReply struct {
 	Failure  []byte                 `protobuf:"bytes,3,opt,name=failure,proto3" json:"failure,omitempty"`           // why it failed for good; empty if it did not
 	Kind     uint32                 `protobuf:"varint,4,opt,name=kind,proto3" json:"kind,omitempty"`                // of the failure, see internal/errs
 	Data     []byte                 `protobuf:"bytes,5,opt,name=data,proto3" json:"data,omitempty"`                 // of a read
-	Entry    *Entry                 `protobuf:"bytes,6,opt,name=entry,proto3" json:"entry,omitempty"`               // of a commit, with its ticket
+	Entry    *Entry                 `protobuf:"bytes,6,opt,name=entry,proto3" json:"entry,omitempty"`               // of a commit, with its ticket; beside a failure if the file is stored, but no leader was told
 	Recovery []*RecoveryFile        `protobuf:"bytes,7,rep,name=recovery,proto3" json:"recovery,omitempty"`         // of a list
 	Part     *S3Reply               `protobuf:"bytes,8,opt,name=part,proto3" json:"part,omitempty"`                 // of DRAFT_OP_COMMIT_PART
 	Outgrown bool                   `protobuf:"varint,9,opt,name=outgrown,proto3" json:"outgrown,omitempty"`        // under write-back, the file does not fit on the workers' disks: each commit stores all of it

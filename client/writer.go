@@ -14,7 +14,6 @@ import (
 	"millrace/api"
 	"millrace/block"
 	"millrace/blockio"
-	"millrace/client/internal/retry"
 	"millrace/client/internal/writebuf"
 	"millrace/internal/errs"
 	"millrace/internal/size"
@@ -54,6 +53,7 @@ type Writer struct {
 	changed    bool       // since the last commit
 	appended   bool       // by Append, since the last commit
 	edited     bool       // in a way that binds those to their offsets
+	shortened  bool       // since the last commit
 	nameless   bool
 	how        CommitOptions // of the commit that is under way
 	rewrite    rewrite
@@ -316,11 +316,7 @@ func (w *Writer) read(off, n int64) ([]byte, error) {
 	}
 	d, r := w.request(api.DraftOp_DRAFT_OP_READ)
 	r.Offset, r.Length = off, n
-	var reply *api.DraftReply
-	err := retry.WhileHard(w.life, w.path, func() (err error) {
-		reply, err = d.ask(w.life, r, nil)
-		return err
-	})
+	reply, err := d.read(w.life, r)
 	switch got := int64(len(reply.GetData())); {
 	case errors.Is(err, errs.NotFound):
 		return nil, errs.E(errs.Stale, "read", w.path, errors.New("the file was removed"))
@@ -351,6 +347,7 @@ func (w *Writer) Truncate(size int64) error {
 	if size == w.Size() {
 		return nil
 	}
+	w.shortened = w.shortened || size < w.Size()
 	w.edited, w.sequel = true, w.Size() == 0 || w.sequel && size >= w.synced
 	if size > 0 || w.number > 0 || w.sent != nil {
 		return w.fail(w.cutAt(size))

@@ -13,6 +13,7 @@ import (
 	"millrace/block"
 	"millrace/blockio"
 	"millrace/internal/errs"
+	"millrace/internal/outage"
 )
 
 // What a Writer does to the under-store: commits, and changes of its file's name.
@@ -116,10 +117,13 @@ func (w *Writer) commit(pieces []int64) error {
 	}
 	asked := time.Now()
 	var reply *api.DraftReply
+	// A truncation whose call has failed must not erase what others write afterwards.
+	erases := w.isOfMount() && w.shortened && w.rewrite.pending == nil && !outage.IsHard(w.life)
 	w.fence = 0
 	return w.run(step{
 		do: func() (err error) {
 			reply, err = d.commit(w.life, r, last.data)
+			d.mustCompare = erases && outage.Is(err)
 			return err
 		},
 		then: func(err error) error { return w.committed(r.GetCommit(), reply, err, asked, blank) },
@@ -189,7 +193,7 @@ func (w *Writer) rebase(e *Entry) {
 	w.setEntry(e)
 	w.o.Exclusive, w.o.IfVersion, w.treeTag, w.attr = false, "", "", AttrChange{}
 	w.number, w.baseLength, w.depends, w.changed = 0, e.Size, true, false
-	w.appended, w.edited, w.refused, w.inTree, w.jumps = false, false, false, false, 0
+	w.appended, w.edited, w.shortened, w.refused, w.inTree, w.jumps = false, false, false, false, false, 0
 	w.size.Store(e.Size) // an append may have gone behind those of others
 }
 
@@ -292,9 +296,6 @@ func (w *Writer) follow(e *Entry, err error) error {
 func (w *Writer) Moved(to string, there *Entry) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.paused != nil { // a commit would go to the old path
-		_ = w.end(w.paused.why) // the next call says it
-	}
 	w.path = to
 	if e := w.Entry(); e != nil && there != nil && there.Tag == e.Tag {
 		w.setEntry(there)

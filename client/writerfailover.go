@@ -48,6 +48,9 @@ type failover struct {
 	commitAt  time.Time  // when a commit was first sent whose outcome is not known; else zero
 	committed bool       // by an earlier attempt
 	stored    *api.Entry // by a commit of which the leader may not know
+
+	mustCompare bool      // its commit fails if the file has changed
+	excused     time.Time // when it was last seen that the whole cluster is away
 }
 
 // slot is a record at the masters, and the number of a draft in it.
@@ -176,6 +179,7 @@ func (f *failover) prepareCommit(r *api.DraftRequest, data []byte) []byte {
 	if f.current.Load().attempt > 0 {
 		r.Commit.Repeated = f.mayBeUnrecorded()
 	}
+	r.Commit.Repeated = r.GetCommit().GetRepeated() || f.mustCompare
 	if f.commitAt.IsZero() {
 		f.commitAt = time.Now().Round(0)                                                       // the wall clock also runs while a host is suspended
 		f.recording = f.c.writers.recording.Load() && (f.inTree || !r.GetCommit().GetStrict()) // write=through records nothing

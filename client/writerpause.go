@@ -2,8 +2,10 @@ package client
 
 import (
 	"context"
+	"errors"
 	"time"
 
+	"millrace/api"
 	"millrace/client/internal/retry"
 	"millrace/internal/errs"
 	"millrace/internal/outage"
@@ -37,7 +39,7 @@ func (w *Writer) run(s step) error {
 // conclude is run after the first attempt.
 func (w *Writer) conclude(s step, err error, began time.Time) error {
 	f := w.draft.Load()
-	if !f.prepareRetry(w.life, err, began) {
+	if !f.mayRecover(w.life, err, began, true) {
 		return s.then(err)
 	}
 	p := &pause{step: s, why: errs.WrapOnce(err, "write", w.path), done: make(chan struct{}), outcome: err}
@@ -45,7 +47,7 @@ func (w *Writer) conclude(s step, err error, began time.Time) error {
 	go func() { // end waits for it
 		defer close(p.done)
 		for backoff := (retry.Backoff{}); backoff.Wait(w.life, nil); {
-			if p.outcome = s.do(); !f.prepareRetry(w.life, p.outcome, began) {
+			if p.outcome = s.do(); !f.mayRecover(w.life, p.outcome, began, true) {
 				return
 			}
 		}
@@ -108,8 +110,19 @@ func (w *Writer) Paused() error {
 	}
 }
 
-// prepareRetry reports whether a request that has been failing since a time is to be repeated.
-func (f *failover) prepareRetry(ctx context.Context, err error, since time.Time) bool {
+// read is ask for a request that changes nothing, and so needs no pause.
+func (f *failover) read(ctx context.Context, r *api.DraftRequest) (*api.DraftReply, error) {
+	for began, backoff := time.Now(), (retry.Backoff{}); ; {
+		reply, err := f.ask(ctx, r, nil)
+		if !outage.Waits(ctx, err) || !f.mayRecover(ctx, err, began, false) || !backoff.Wait(ctx, nil) {
+			return reply, err
+		}
+	}
+}
+
+// mayRecover reports whether a request that has been failing since a time is worth repeating. A change
+// then goes to a new attempt, since the worker may have given its own up.
+func (f *failover) mayRecover(ctx context.Context, err error, since time.Time, change bool) bool {
 	if !outage.Pauses(ctx, err) {
 		return false
 	}
@@ -117,14 +130,22 @@ func (f *failover) prepareRetry(ctx context.Context, err error, since time.Time)
 	defer f.mu.Unlock()
 	d := f.current.Load()
 	switch at := d.worker.Load(); {
+	case errors.Is(err, errs.Permission): // a worker that has just started may know no keys yet
+		return f.isPatient(ctx, since, true)
 	case at == nil, f.stored != nil:
 		return true
-	case f.inTree && !f.bound:
-		f.broken = err // its worker may have given the attempt up
-		return true
-	case !d.unreachable.Load() && f.broken == nil:
-		return false
-	default:
-		return !f.bound || time.Since(since) < boundTimeout || !f.c.router.HasOther(*at)
+	case f.bound:
+		return d.unreachable.Load() && f.isPatient(ctx, since, f.c.router.HasOther(*at))
+	case f.inTree && change:
+		f.broken = err
 	}
+	return f.inTree || f.broken != nil || d.unreachable.Load()
+}
+
+// isPatient reports false when masters and workers have been up for boundTimeout.
+func (f *failover) isPatient(ctx context.Context, since time.Time, workersUp bool) bool {
+	if !workersUp || f.c.masters.Leader(ctx) == "" {
+		f.excused = time.Now()
+	}
+	return min(time.Since(since), time.Since(f.excused)) < boundTimeout
 }

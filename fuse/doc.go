@@ -6,7 +6,8 @@
 // raw API, because it must control which version of a file each of the kernel's nodes stands for.
 //
 // The work is done in the packages below internal, which filesystem.go puts together. A request is
-// made killable in a hard mount, and observed by optrace. Then dispatch gives it to one of two kinds of node:
+// made killable in a hard mount, and observed by optrace. Then dispatch gives it to
+// one of two kinds of node:
 //
 //   - pathfs: nodes by path, for under-stores that have no inodes
 //   - treefs: nodes by inode, for native under-stores and the files that write-back holds

@@ -120,7 +120,7 @@ func (m *Mount) run(ctx context.Context) error {
 	defer unregister()
 
 	defer makeReadersRoom()()
-	raw, serve := m.killable(observed, fs.Req)
+	raw, serve := m.killable(observed, fs, stop)
 	server, err := m.mount(ctx, raw, point, m.look.Writes, fs.forwarded)
 	if err != nil {
 		return err

@@ -11,6 +11,7 @@ import (
 	"millrace/fuse/internal/kernel"
 	"millrace/fuse/internal/killable"
 	"millrace/internal/outage"
+	"millrace/internal/wait"
 )
 
 // withOutages returns a context whose calls behave as Config.Hard says.
@@ -25,14 +26,34 @@ func (m *Mount) withOutages(ctx context.Context) context.Context {
 }
 
 // killable returns what the kernel is to talk to, and a function that serves it until the connection ends.
-func (m *Mount) killable(fs gofuse.RawFileSystem, req *kernel.Requests) (_ gofuse.RawFileSystem, serve func(*gofuse.Server)) {
+// stop ends the calls that still wait after an unmount.
+func (m *Mount) killable(raw gofuse.RawFileSystem, fs *fileSystem, stop func()) (_ gofuse.RawFileSystem, serve func(*gofuse.Server)) {
 	if !m.cfg.Hard {
-		return fs, (*gofuse.Server).Serve
+		return raw, (*gofuse.Server).Serve
 	}
-	fs, calls := killable.Wrap(fs)
-	return fs, func(s *gofuse.Server) {
-		req.Background(func(ctx context.Context) { calls.Run(ctx, kernel.Interrupter(s)) })
+	raw, calls := killable.Wrap(raw, fs.isLocked)
+	return raw, func(s *gofuse.Server) {
+		device := kernel.DeviceOf(s)
+		fs.Req.Background(func(ctx context.Context) { calls.Run(ctx, device.Interrupt) })
+		fs.Req.Background(func(ctx context.Context) {
+			for device.IsConnected() {
+				if wait.For(ctx, time.Second) != nil {
+					return
+				}
+			}
+			_ = wait.For(ctx, m.cfg.UnmountTimeout.Std()) // then it has stopped already
+			stop()
+		})
 		s.Serve()
 		calls.Wait()
 	}
+}
+
+// isLocked reports whether the close of an open file may free a lock.
+func (fs *fileSystem) isLocked(handle uint64) bool {
+	if fs.Locks.Empty() {
+		return false
+	}
+	h, ok := fs.Files.Get(handle)
+	return ok && (h.Locks.Load() != nil || fs.Locks.Find(h.Ops.LockKey()) != nil)
 }

@@ -12,6 +12,7 @@ import (
 	"millrace/api/wire"
 	"millrace/block"
 	"millrace/internal/errs"
+	"millrace/internal/outage"
 	"millrace/internal/rpcconn"
 )
 
@@ -79,8 +80,13 @@ func (n *Node) fromAny(ctx context.Context, of *api.SegmentPlaces, reach int64, 
 	if len(failures) == 0 {
 		return errs.E(errs.Corrupt, "", "", fmt.Errorf("segment %d has no replica", of.GetSegment()))
 	}
-	return errs.E(errs.KindOf(failures[0]), "", "", fmt.Errorf("no replica of segment %d can be read: %s", of.GetSegment(), oneLine(failures...))).
+	return errs.E(kindOfAll(failures), "", "", fmt.Errorf("no replica of segment %d can be read: %s", of.GetSegment(), oneLine(failures...))).
 		WithHint(fsckHint)
+}
+
+// kindOfAll prefers the failure of a worker that may come back.
+func kindOfAll(failures []error) errs.Kind {
+	return errs.KindOf(failures[max(slices.IndexFunc(failures, outage.Is), 0)])
 }
 
 // try calls read with one replica, and notes a worker that does not answer.

@@ -132,7 +132,7 @@ func tooFewShards(of *api.SegmentPlaces, failures []error) error {
 	if len(failures) == 0 {
 		failures = append(failures, errs.Errorf(errs.Corrupt, "only %d are left", len(of.GetReplicas())))
 	}
-	return errs.E(errs.KindOf(failures[0]), "", "",
+	return errs.E(kindOfAll(failures), "", "",
 		fmt.Errorf("fewer than %d shards of segment %d can be read: %s", block.DataShards, of.GetSegment(), oneLine(failures...))).WithHint(fsckHint)
 }
 

@@ -20,6 +20,12 @@ func Hard(ctx context.Context, report func(error)) context.Context {
 	return context.WithValue(ctx, key{}, report)
 }
 
+// IsHard reports whether ctx is of Hard.
+func IsHard(ctx context.Context) bool {
+	_, hard := ctx.Value(key{}).(func(error))
+	return hard
+}
+
 // Is reports whether an error, which may be nil, is of a kind that the return of servers may mend.
 func Is(err error) bool {
 	kind := errs.KindOf(err)

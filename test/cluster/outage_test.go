@@ -143,6 +143,37 @@ func TestWritesAndTruncationsThatTimeOut(t *testing.T) {
 	}
 }
 
+func TestALateTruncationSparesANewerVersion(t *testing.T) {
+	testmode.Long(t)
+	o := startOutages(t, "native", false)
+	f := o.written(t, "f", os.O_APPEND)
+	must.OK(t, f.Sync())
+	o.without(t, "worker", func() {
+		wantError(t, f.Truncate(0), unix.EIO)
+		must.OK(t, o.mount.Pause())
+	})
+	g := openFile(t, o.other+"f", os.O_WRONLY|os.O_APPEND)
+	must.OK(t, errors.Join(second(g.WriteString("newer")), g.Close(), o.mount.Resume()))
+	_ = f.Close() // it succeeds if the worker has found the truncation in its socket
+	if got, err := os.ReadFile(o.other + "f"); !strings.HasSuffix(string(got), "newer") {
+		t.Errorf("the file has %q: %v", got, err)
+	}
+}
+
+func TestNoCloseWaitsForAForgottenWorker(t *testing.T) {
+	testmode.Long(t)
+	r := startReplicated(t, 1, 2, func(cfg *Config) {
+		noticesSilence(cfg)
+		cfg.Env = append(cfg.Env, "MILLRACE_FUSE_HARD=true")
+	}, "copies=1")
+	r.put(t, r.on(t, 1), "/scratch/f", onePut)
+	f := rewrite(t, r.mountOn(t, 0).MountPoint+"/scratch/f", content("lost", beyondJournal))
+	r.Workers()[0].Kill()
+	r.forget(t, r.Workers()[0])
+	wantError(t, f.Close(), unix.EIO)
+	r.verify(t)
+}
+
 func TestAFileThatIsClosedInAnOutageIsCommittedLater(t *testing.T) {
 	testmode.Long(t)
 	for _, role := range []string{"master", "worker"} {

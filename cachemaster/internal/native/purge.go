@@ -71,6 +71,9 @@ func (s *Service) tick(ctx context.Context, past *ticks) error {
 		}
 		s.Log.InfoContext(ctx, "a session has expired", "session", id)
 	}
+	if !c.workers { // nobody could have touched a savepoint
+		past.count = 0
+	}
 	if past.count++; past.count%expiryTicks == 0 {
 		err = s.expireDrafts(ctx)
 	}
@@ -80,6 +83,7 @@ func (s *Service) tick(ctx context.Context, past *ticks) error {
 // census is what the leases say at one tick.
 type census struct {
 	expired []uint64
+	workers bool            // any has a session
 	horizon uint64          // the last removal that all clients know of
 	open    map[uint64]bool // inodes and contents
 }
@@ -99,6 +103,7 @@ func (l *leases) tick(t *tree.Tx, horizon uint64) census {
 		if one == nil {
 			one = l.of(id, t.Session(id))
 		}
+		c.workers = c.workers || one.worker
 		if one.missed++; one.missed > leaseTicks {
 			c.expired = append(c.expired, id)
 		} else if !one.worker {

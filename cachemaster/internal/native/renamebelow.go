@@ -38,6 +38,9 @@ func (s *Service) renameBelow(ctx context.Context, o *over, asked []string) (*ap
 	} else if err := cmp.Or(s.Raft.Confirm(ctx), s.Store.Trees(func(t *tree.Tx) error { return t.CheckCarry(o.op, from, to) })); err != nil {
 		return nil, err
 	}
+	if s.hasExpired(o.op.GetStamp()) {
+		return s.apply(ctx, m, o.op) // which says so
+	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), renameTimeout)
 	defer cancel()
 	if err := s.renameInStore(ctx, namespace.Place{Mount: m, Path: from}, to, rename.GetNoReplace()); err != nil {

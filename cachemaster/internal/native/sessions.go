@@ -162,3 +162,12 @@ func (s *Service) endSession(ctx context.Context, id uint64) error {
 	_, err := s.apply(ctx, fsm.Mount{}, &api.TreeOp{Change: &api.TreeOp_EndSession{EndSession: id}})
 	return err
 }
+
+// hasExpired reports whether the session of a stamp, which may be nil, has ended.
+func (s *Service) hasExpired(stamp *api.Stamp) (ended bool) {
+	_ = s.Store.Trees(func(t *tree.Tx) error { // damage fails the change too
+		ended = stamp != nil && t.Session(stamp.GetSession()) == nil
+		return nil
+	})
+	return ended
+}

@@ -299,7 +299,7 @@ func (m *Masters) unanswered(ctx context.Context, addr string, last, ufsErr erro
 	switch {
 	case ctx.Err() != nil:
 		return errs.E(errs.KindOf(ctx.Err()), "", "", last)
-	case ufsErr != nil:
+	case ufsErr != nil && (errors.Is(last, ufsErr) || !outage.IsHard(ctx)):
 		return ufsErr
 	default:
 		return errs.E(errs.Unavailable, "", "", fmt.Errorf("%w within %v; %s said: %w", errUnanswered, m.cfg.RetryFor, addr, last))

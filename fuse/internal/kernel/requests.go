@@ -43,6 +43,9 @@ type Requests struct {
 // WatchInterval is how often the requests under way are looked after.
 const WatchInterval = 100 * time.Millisecond
 
+// abandonedLooks is after how many of those the read-ahead of a dead process is given up, which nothing interrupts.
+const abandonedLooks = 1000
+
 // NewRequests returns the requests of a mount that lives as long as ctx. Run
 // must be called once, and returns when ctx has ended.
 func NewRequests(ctx context.Context) *Requests {
@@ -101,7 +104,7 @@ func (r *Requests) look() bool {
 	r.watching = len(active) > 0
 	r.mu.Unlock()
 	for _, q := range active {
-		if IsKilled(q.interrupt, q.pid) {
+		if q.looks++; IsKilled(q.interrupt, q.pid) || q.looks%abandonedLooks == 0 && doomed(q.pid) {
 			q.cancel()
 		}
 	}
@@ -116,6 +119,7 @@ type Request struct {
 	of        *Requests
 	interrupt <-chan struct{} // closed by the kernel's INTERRUPT
 	pid       uint32
+	looks     int
 }
 
 // End says that the request is over.

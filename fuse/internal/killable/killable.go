@@ -7,8 +7,8 @@
 // Invariants:
 //   - Only a request of a process that is dying becomes an orphan.
 //   - What the kernel's lock of a node would have kept behind an orphan stays behind it, and so do the node's
-//     FLUSH, RELEASE and FORGET. Nothing else waits, so there is no deadlock that the kernel does not have.
-//   - The lookups and opens that an orphan yields are taken back.
+//     FLUSH, RELEASE and FORGET, and any unlock. Reads never wait, since an orphan may need their pages.
+//   - The lookups and opens that an orphan yields are taken back, except for the nodes of one page of a listing.
 package killable
 
 import (
@@ -34,7 +34,9 @@ const (
 	unordered order = iota
 	shared          // it waits for those that are exclusive
 	exclusive       // likewise
+	locking         // it waits for those that close or unlock: the kernel uses the IDs of lock owners again
 	closing         // it waits for all, and is made even if it becomes an orphan meanwhile
+	unlocking       // as closing, and it waits for the changes of other nodes too, which the lock may protect
 )
 
 // Calls are the requests under way.
@@ -47,9 +49,9 @@ type Calls struct {
 }
 
 // Wrap returns a file system with requests that are killable while Calls.Run runs.
-func Wrap(inner gofuse.RawFileSystem) (gofuse.RawFileSystem, *Calls) {
+func Wrap(inner gofuse.RawFileSystem, isLocked func(handle uint64) bool) (gofuse.RawFileSystem, *Calls) {
 	s := &Calls{running: map[*call]struct{}{}, orphans: map[*call]struct{}{}}
-	return wrapper{inner, s}, s
+	return wrapper{inner, s, isLocked}, s
 }
 
 // Wait follows the last request, and returns when all handlers have.
@@ -79,9 +81,22 @@ func (c *call) and(node uint64) *call {
 }
 
 func (c *call) follows(orphan *call) bool {
-	return (c.order == closing || c.order != unordered && orphan.order == exclusive) &&
-		(slices.Contains(orphan.nodes[:], c.nodes[0]) || slices.Contains(orphan.nodes[:], c.nodes[1]))
+	related := slices.Contains(orphan.nodes[:], c.nodes[0]) || slices.Contains(orphan.nodes[:], c.nodes[1])
+	switch c.order {
+	case shared, exclusive:
+		return related && orphan.order == exclusive
+	case locking:
+		return related && orphan.frees()
+	case closing:
+		return related
+	case unlocking:
+		return related || orphan.order == exclusive || orphan.frees()
+	default:
+		return false
+	}
 }
+
+func (c *call) frees() bool { return c.order == closing || c.order == unlocking }
 
 // awaitTurn reports false if the call is not to be made any more.
 func (c *call) awaitTurn() bool {
@@ -96,7 +111,7 @@ func (c *call) awaitTurn() bool {
 }
 
 func (c *call) isDying() bool {
-	return kernel.IsKilled(c.interrupt, c.thread) || c.order == closing && kernel.ExitsBySignal(c.thread)
+	return kernel.IsKilled(c.interrupt, c.thread) || c.frees() && kernel.ExitsBySignal(c.thread)
 }
 
 // enqueue reports whether a call has to wait. The lock is held.
@@ -112,7 +127,7 @@ func (s *Calls) enqueue(c *call) bool {
 // do answers a request by its handler. undo follows the success of an orphan.
 func (s *Calls) do(c *call, handler func() gofuse.Status, undo ...func()) (status gofuse.Status) {
 	s.mu.Lock()
-	if s.running[c] = (struct{}{}); s.enqueue(c) && c.order != closing {
+	if s.running[c] = (struct{}{}); s.enqueue(c) && !c.frees() {
 		c.killed = make(chan struct{})
 	}
 	s.mu.Unlock()
@@ -135,8 +150,8 @@ func (s *Calls) do(c *call, handler func() gofuse.Status, undo ...func()) (statu
 }
 
 // deferred runs the handler of a request that needs no outcome, in the background if it has to wait.
-func (s *Calls) deferred(node uint64, handler func()) {
-	c := &call{order: closing, nodes: [2]uint64{node, node}}
+func (s *Calls) deferred(o order, node uint64, handler func()) {
+	c := &call{order: o, nodes: [2]uint64{node, node}}
 	s.mu.Lock()
 	if !s.enqueue(c) {
 		s.mu.Unlock()

@@ -12,6 +12,7 @@ import (
 
 const (
 	dir, file = 1, 2
+	locked    = 7             // a handle
 	dead      = math.MaxInt32 // no thread has this ID
 )
 
@@ -51,7 +52,7 @@ func wantOrder(t *testing.T, requests func(fs gofuse.RawFileSystem, interrupt <-
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		w := waiting{back: make(chan struct{}), made: make(chan string, 16)}
-		fs, calls := Wrap(w)
+		fs, calls := Wrap(w, func(handle uint64) bool { return handle == locked })
 		interrupt, answered := make(chan struct{}), make(chan uint64)
 		close(interrupt)
 		ctx, cancel := context.WithCancel(t.Context())
@@ -93,4 +94,13 @@ func TestAFileIsClosedAfterItsOrphans(t *testing.T) {
 		fs.Release(nil, &gofuse.ReleaseIn{InHeader: by(0, file)})
 		fs.Forget(file, 1)
 	}, "write", "flush", "release", "forget")
+}
+
+func TestALockOutlastsTheOrphansOfOtherFiles(t *testing.T) {
+	t.Parallel()
+	wantOrder(t, func(fs gofuse.RawFileSystem, interrupt <-chan struct{}, killed func(func())) {
+		killed(func() { fs.Write(interrupt, &gofuse.WriteIn{InHeader: by(dead, file)}, nil) })
+		fs.Flush(nil, &gofuse.FlushIn{InHeader: by(1, 3)})
+		fs.Release(nil, &gofuse.ReleaseIn{InHeader: by(0, 3), Fh: locked})
+	}, "flush", "write", "release")
 }

@@ -6,10 +6,12 @@ import (
 	gofuse "github.com/hanwen/go-fuse/v2/fuse"
 )
 
-// wrapper lets listings and links pass, since they end with their context.
+// wrapper lets the requests pass that never wait for the cluster.
 type wrapper struct {
 	gofuse.RawFileSystem
 	*Calls
+
+	isLocked func(handle uint64) bool
 }
 
 func exclusiveIf(locked bool) order {
@@ -17,6 +19,20 @@ func exclusiveIf(locked bool) order {
 		return exclusive
 	}
 	return unordered
+}
+
+func (w wrapper) closeOrder(handle uint64) order {
+	if w.isLocked(handle) {
+		return unlocking
+	}
+	return closing
+}
+
+func lockOrder(in *gofuse.LkIn) order {
+	if in.Lk.Typ == syscall.F_UNLCK {
+		return unlocking
+	}
+	return locking
 }
 
 func (w wrapper) forget(out *gofuse.EntryOut) {
@@ -30,12 +46,12 @@ func (w wrapper) release(node, handle uint64) {
 }
 
 func (w wrapper) Forget(node, count uint64) {
-	w.deferred(node, func() { w.RawFileSystem.Forget(node, count) })
+	w.deferred(closing, node, func() { w.RawFileSystem.Forget(node, count) })
 }
 
 func (w wrapper) Release(_ <-chan struct{}, in *gofuse.ReleaseIn) {
 	own := *in
-	w.deferred(in.NodeId, func() { w.RawFileSystem.Release(nil, &own) })
+	w.deferred(w.closeOrder(in.Fh), in.NodeId, func() { w.RawFileSystem.Release(nil, &own) })
 }
 
 func (w wrapper) Lookup(cancel <-chan struct{}, in *gofuse.InHeader, name string, out *gofuse.EntryOut) gofuse.Status {
@@ -135,7 +151,7 @@ func (w wrapper) Fsync(cancel <-chan struct{}, in *gofuse.FsyncIn) gofuse.Status
 }
 
 func (w wrapper) Flush(cancel <-chan struct{}, in *gofuse.FlushIn) gofuse.Status {
-	return w.do(newCall(closing, cancel, &in.InHeader), func() gofuse.Status { return w.RawFileSystem.Flush(cancel, in) })
+	return w.do(newCall(w.closeOrder(in.Fh), cancel, &in.InHeader), func() gofuse.Status { return w.RawFileSystem.Flush(cancel, in) })
 }
 
 func (w wrapper) GetLk(cancel <-chan struct{}, in *gofuse.LkIn, out *gofuse.LkOut) gofuse.Status {
@@ -143,11 +159,11 @@ func (w wrapper) GetLk(cancel <-chan struct{}, in *gofuse.LkIn, out *gofuse.LkOu
 }
 
 func (w wrapper) SetLk(cancel <-chan struct{}, in *gofuse.LkIn) gofuse.Status {
-	return w.do(newCall(unordered, cancel, &in.InHeader), func() gofuse.Status { return w.RawFileSystem.SetLk(cancel, in) })
+	return w.do(newCall(lockOrder(in), cancel, &in.InHeader), func() gofuse.Status { return w.RawFileSystem.SetLk(cancel, in) })
 }
 
 func (w wrapper) SetLkw(cancel <-chan struct{}, in *gofuse.LkIn) gofuse.Status {
-	return w.do(newCall(unordered, cancel, &in.InHeader), func() gofuse.Status { return w.RawFileSystem.SetLkw(cancel, in) })
+	return w.do(newCall(lockOrder(in), cancel, &in.InHeader), func() gofuse.Status { return w.RawFileSystem.SetLkw(cancel, in) })
 }
 
 func (w wrapper) GetXAttr(cancel <-chan struct{}, in *gofuse.InHeader, name string, dest []byte) (n uint32, status gofuse.Status) {
@@ -172,4 +188,25 @@ func (w wrapper) SetXAttr(cancel <-chan struct{}, in *gofuse.SetXAttrIn, name st
 
 func (w wrapper) RemoveXAttr(cancel <-chan struct{}, in *gofuse.InHeader, name string) gofuse.Status {
 	return w.do(newCall(exclusive, cancel, in), func() gofuse.Status { return w.RawFileSystem.RemoveXAttr(cancel, in, name) })
+}
+
+func (w wrapper) ReadDir(cancel <-chan struct{}, in *gofuse.ReadIn, out *gofuse.DirEntryList) gofuse.Status {
+	return w.do(newCall(shared, cancel, &in.InHeader), func() gofuse.Status { return w.RawFileSystem.ReadDir(cancel, in, out) })
+}
+
+func (w wrapper) ReadDirPlus(cancel <-chan struct{}, in *gofuse.ReadIn, out *gofuse.DirEntryList) gofuse.Status {
+	return w.do(newCall(shared, cancel, &in.InHeader), func() gofuse.Status { return w.RawFileSystem.ReadDirPlus(cancel, in, out) })
+}
+
+func (w wrapper) ReleaseDir(in *gofuse.ReleaseIn) {
+	own := *in
+	w.deferred(closing, in.NodeId, func() { w.RawFileSystem.ReleaseDir(&own) })
+}
+
+func (w wrapper) Readlink(cancel <-chan struct{}, in *gofuse.InHeader) (target []byte, status gofuse.Status) {
+	status = w.do(newCall(unordered, cancel, in), func() gofuse.Status {
+		target, status = w.RawFileSystem.Readlink(cancel, in)
+		return status
+	})
+	return target, status
 }

@@ -16,6 +16,9 @@ func (t *Table) Write(h *Handle, in *gofuse.WriteIn, data []byte) (uint32, gofus
 	if status != gofuse.OK {
 		return 0, status
 	}
+	if n < len(data) && in.WriteFlags&gofuse.WRITE_CACHE != 0 { // the kernel would take the other pages for written
+		return 0, gofuse.EIO
+	}
 	t.metrics.writtenBytes.Add(float64(n))
 	if flagsOf(in)&syscall.O_DSYNC != 0 {
 		return uint32(n), h.Ops.Fsync()

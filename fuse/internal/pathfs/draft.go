@@ -77,6 +77,14 @@ func (d *draft) isIncomplete() bool {
 	return emptied && d.incomplete.Load()
 }
 
+func (d *draft) truncate(size int64) error {
+	err := d.writer.Truncate(size)
+	if err == nil {
+		d.incomplete.Store(false)
+	}
+	return err
+}
+
 // setAttr changes attributes.
 func (d *draft) setAttr(c client.AttrChange) error {
 	if err := d.writer.SetAttr(c); err != nil {

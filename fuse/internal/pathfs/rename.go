@@ -10,7 +10,9 @@ import (
 	"millrace/client"
 	"millrace/fuse/internal/fileattr"
 	"millrace/fuse/internal/locktable"
+	"millrace/fuse/internal/openfile"
 	"millrace/fuse/internal/pathlock"
+	"millrace/internal/errs"
 )
 
 // Rename implements dispatch.Changer.
@@ -48,6 +50,11 @@ func (w *Through) rename(from, to target, o client.RenameOptions) error {
 	if d := w.table.draftAt(from.path(), false); d != nil {
 		return w.renameDraft(d, from, to, o)
 	}
+	for _, d := range w.drafts.below(from.path()) {
+		if err := d.writer.Ready(); err != nil && d.writer.Err() == nil { // its commit would go to the old path
+			return err
+		}
+	}
 	return w.keepingBytes(from.path(), func(ifVersion string) (*client.Entry, error) {
 		o.IfVersion = ifVersion
 		e, err := w.changer.Rename(w.Req.Life, from.path(), to.path(), o)
@@ -63,6 +70,9 @@ func (w *Through) rename(from, to target, o client.RenameOptions) error {
 }
 
 func (w *Through) renameDraft(d *draft, from, to target, o client.RenameOptions) error {
+	if d.isIncomplete() {
+		return openfile.Incomplete(errs.Unavailable)
+	}
 	changes, dirty := d.writer.Progress()
 	before := d.writer.Entry()
 	all, done := w.readings(from.path())

@@ -49,7 +49,7 @@ func (w *Through) lockAttr(n *node) *pathlock.Lock {
 // truncate sets the size. ftruncate(2) is a write; truncate(2) commits, since no close follows it.
 func (w *Through) truncate(n *node, in *gofuse.SetAttrIn) gofuse.Status {
 	resize := func(d *draft) gofuse.Status {
-		err := d.writer.Truncate(int64(in.Size))
+		err := d.truncate(int64(in.Size))
 		d.wrote(in.LockOwner)
 		return w.draftStatus("truncate", d, err)
 	}

@@ -124,7 +124,7 @@ func (w *Through) hold(n *node, by *gofuse.Caller, emptied bool) (*draft, gofuse
 	}
 	d.closing.Store(false)
 	if emptied {
-		err := d.writer.Truncate(0)
+		err := d.truncate(0)
 		d.wrote(openfile.Nobody)
 		if err != nil {
 			w.letGo(d)
