@@ -49,6 +49,7 @@ type failover struct {
 	committed bool       // by an earlier attempt
 	stored    *api.Entry // by a commit of which the leader may not know
 
+	gone        bool      // the masters have ended it
 	mustCompare bool      // its commit fails if the file has changed
 	excused     time.Time // when it was last seen that the whole cluster is away
 }

@@ -135,7 +135,7 @@ func (f *failover) mayRecover(ctx context.Context, err error, since time.Time, c
 	case at == nil, f.stored != nil:
 		return true
 	case f.bound:
-		return d.unreachable.Load() && f.isPatient(ctx, since, f.c.router.HasOther(*at))
+		return !f.gone && d.unreachable.Load() && f.isPatient(ctx, since, f.c.router.HasOther(*at))
 	case f.inTree && change:
 		f.broken = err
 	}

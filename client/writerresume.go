@@ -3,6 +3,7 @@ package client
 import (
 	"cmp"
 	"context"
+	"errors"
 	"slices"
 	"time"
 
@@ -10,6 +11,7 @@ import (
 	"millrace/block"
 	"millrace/client/internal/retry"
 	"millrace/client/internal/route"
+	"millrace/internal/errs"
 )
 
 // resume begins another attempt. If the cluster refuses that, the draft is bound to the current one.
@@ -33,7 +35,7 @@ func (f *failover) resume(ctx context.Context) error {
 			f.c.tasks.try(func(ctx context.Context) { old.tell(ctx, api.DraftOp_DRAFT_OP_DISCARD, false) }) // else it expires
 			return nil
 		case err == nil && !reply.GetLost(), err != nil && !route.Retryable(err):
-			f.broken, f.bound = nil, true
+			f.broken, f.bound, f.gone = nil, true, err == nil && errors.Is(failureOf(reply), errs.Unknown)
 			return nil
 		case !backoff.Wait(ctx, nil):
 			return ctx.Err()

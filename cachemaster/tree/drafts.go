@@ -1,6 +1,7 @@
 package tree
 
 import (
+	"slices"
 	"time"
 
 	"millrace/api"
@@ -160,6 +161,17 @@ func (c *change) insertSaved(content uint64, span block.Span) error {
 		c.putCounted(content, part, c.Segment(part.Segment))
 	}
 	return nil
+}
+
+// endDraftsIn discards the drafts whose savepoints have bytes in a segment that is lost.
+func (t *Tx) endDraftsIn(lost func(*api.TreeSegment) bool) {
+	for _, slot := range t.rests(key(drafts), unlimited) {
+		d := need[api.TreeDraft](t, draftKey(slot))
+		spans := slices.Collect(t.Spans(d.GetContent(), block.Extent{Length: block.MaxWritten}))
+		if slices.ContainsFunc(spans, func(s block.Span) bool { return lost(t.Segment(s.Segment)) }) {
+			(&change{Tx: t, now: d.GetTouchedNs()}).putDraft(slot, endOfDraft(d, nil))
+		}
+	}
 }
 
 func hasExpired(d *api.TreeDraft, nowNs int64) bool { return nowNs-d.GetTouchedNs() > int64(DraftTTL) }

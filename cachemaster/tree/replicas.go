@@ -80,9 +80,18 @@ func same(a, b *api.TreeReplica) bool {
 
 // ForgetWorker ends the sessions, and drops the replicas and tombstones, of a worker. It refuses
 // one that has a replica of a segment of which no other worker has a good one, or the others
-// have fewer than four good shards.
+// have fewer than four good shards. Drafts that need it end instead, or their writers would wait forever.
 func (t *Tx) ForgetWorker(worker string) error {
+	return t.atomically(func() error { return t.forgetWorker(worker) })
+}
+
+func (t *Tx) forgetWorker(worker string) error {
 	has := func(r *api.TreeReplica) bool { return r.GetWorker() == worker }
+	t.endDraftsIn(func(s *api.TreeSegment) bool {
+		had := len(s.GetReplicas())
+		s.Replicas = slices.DeleteFunc(s.GetReplicas(), has)
+		return len(s.GetReplicas()) < had && countGood(s) < needed(s)
+	})
 	var ids []uint64
 	var only int64
 	for id, s := range t.Segments(0) {

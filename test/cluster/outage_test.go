@@ -164,7 +164,7 @@ func TestNoCloseWaitsForAForgottenWorker(t *testing.T) {
 	testmode.Long(t)
 	r := startReplicated(t, 1, 2, func(cfg *Config) {
 		noticesSilence(cfg)
-		cfg.Env = append(cfg.Env, "MILLRACE_FUSE_HARD=true")
+		cfg.Env = append(cfg.Env, "MILLRACE_FUSE_HARD=true", "MILLRACE_CLIENT_RETRY_FOR=5s")
 	}, "copies=1")
 	r.put(t, r.on(t, 1), "/scratch/f", onePut)
 	f := rewrite(t, r.mountOn(t, 0).MountPoint+"/scratch/f", content("lost", beyondJournal))

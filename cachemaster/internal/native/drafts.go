@@ -15,8 +15,6 @@ import (
 // expiryTicks is how often expired drafts are looked for. A new leader so leaves their writers time to touch them.
 const expiryTicks = 120
 
-var errSavedLost error = errs.Errorf(errs.Corrupt, "the first bytes of the file were lost with their workers").WithHint("write the file again")
-
 // admitDrafts refuses their steps with errs.Unsupported while a member lacks the feature. A commit can do without
 // its reference.
 func (s *Service) admitDrafts(ctx context.Context, op *api.TreeOp) error {
@@ -80,10 +78,10 @@ func (s *Service) addSaved(t *tree.Tx, r *api.ExtentsRequest, wanted block.Exten
 }
 
 // isDegraded reports whether a commit takes bytes from its savepoint that have lost too many replicas since.
-func (s *Service) isDegraded(t *tree.Tx, op *api.TreeOp) (bool, error) {
+func (s *Service) isDegraded(t *tree.Tx, op *api.TreeOp) bool {
 	ref := op.GetCommit().GetRef()
 	if ref.GetSaved() == 0 {
-		return false, nil
+		return false
 	}
 	d, _ := t.Draft(op.GetVolume(), ref) // the commit gets the refusal
 	durable := make(map[uint64]bool)
@@ -93,15 +91,12 @@ func (s *Service) isDegraded(t *tree.Tx, op *api.TreeOp) (bool, error) {
 		}
 		for span := range t.Spans(d.GetContent(), block.Extent{Offset: e.GetSkip(), Length: e.GetLength()}) {
 			if id := span.Segment; !durable[id] && !s.Upkeep.HasQuorum(id, t.Segment(id)) {
-				if len(t.Segment(id).GetReplicas()) == 0 {
-					return false, errSavedLost
-				}
-				return true, nil
+				return true
 			}
 			durable[span.Segment] = true
 		}
 	}
-	return false, nil
+	return false
 }
 
 // expireDrafts frees what writers and expired sessions have left behind.

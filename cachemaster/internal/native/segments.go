@@ -79,9 +79,7 @@ func (s *Server) Commit(ctx context.Context, r *api.TreeCommitRequest) (*api.Tre
 	ctx = modes.Resume(ctx, r.GetRights().GetAccount())
 	byName, degraded := commit.GetInode() == 0, false
 	err = s.prepare(ctx, func(t *tree.Tx) (err error) {
-		if degraded, err = s.isDegraded(t, op); err != nil {
-			return err
-		}
+		degraded = s.isDegraded(t, op)
 		if c.mount, err = s.writableMount(op.GetVolume()); err != nil || byName || commit.GetCopyUp() {
 			return err
 		}

@@ -62,8 +62,13 @@ func (t *FS) resize(n *node, in *gofuse.SetAttrIn) (status gofuse.Status) {
 	}
 	n.io.Lock()
 	defer n.io.Unlock()
+	n.open.draft.Fence(fence)
+	return t.resizeDraft(n, in, byName)
+}
+
+// resizeDraft is resize for a node at the newest version. io is held.
+func (t *FS) resizeDraft(n *node, in *gofuse.SetAttrIn, byName bool) gofuse.Status {
 	d := n.open.draft
-	d.Fence(fence)
 	rewrote, shortens := d.rewrites(), int64(in.Size) < d.Size()
 	if err := t.setSize(n, int64(in.Size)); err != nil {
 		if outage.Is(err) && d.Size() == int64(in.Size) { // the writer goes on with it
