@@ -51,7 +51,7 @@ func (w *shardWriter) write(path string, data []byte) error {
 }
 
 // startOnFourHosts gives each a worker, and three of them a master. The mounts of the first two are returned.
-func startOnFourHosts(t *testing.T) (_ *replicated, _ *hosts.Network, points []string) {
+func startOnFourHosts(t *testing.T, env ...string) (_ *replicated, _ *hosts.Network, points []string) {
 	t.Helper()
 	testenv.Require(t, testenv.Namespaces)
 	testenv.Require(t, testenv.Fuse)
@@ -63,6 +63,7 @@ func startOnFourHosts(t *testing.T) (_ *replicated, _ *hosts.Network, points []s
 	}
 	r := startReplicated(t, 3, 4, func(cfg *Config) {
 		defaultTimers(cfg)
+		cfg.Env = append(cfg.Env, env...)
 		cfg.Hosts, cfg.Host = false, func(name string) hosts.Place {
 			_, number, _ := strings.Cut(name, "-")
 			return network.Place("host-" + number)

@@ -31,7 +31,8 @@ type outages struct {
 func startOutages(t *testing.T, mode string, hard bool) *outages {
 	t.Helper()
 	n, at := prepareNative(t, 1, 1, func(cfg *Config) {
-		cfg.Env = append(cfg.Env, "MILLRACE_WORKER_UPLOAD_STALL=2s", "MILLRACE_CLIENT_RETRY_FOR=2s", "MILLRACE_CLIENT_READ_RETRY_FOR=2s", fmt.Sprint("MILLRACE_FUSE_HARD=", hard))
+		cfg.Env = append(cfg.Env, "MILLRACE_WORKER_UPLOAD_STALL=2s", "MILLRACE_FUSE_UNMOUNT_TIMEOUT=2s", "MILLRACE_CLIENT_RETRY_FOR=2s",
+			"MILLRACE_CLIENT_READ_RETRY_FOR=2s", fmt.Sprint("MILLRACE_FUSE_HARD=", hard))
 	}).begin(t), "/scratch"
 	if mode != "native" {
 		at = "/" + mode
@@ -270,10 +271,11 @@ func TestAHardMountStopsInAnOutage(t *testing.T) {
 	})
 }
 
-// TestChangesOutliveTheSessionOfTheirMount pauses a mount in the middle of changes that fail if they are made twice.
+// TestChangesOutliveTheSessionOfTheirMount cuts a mount off in the middle of changes that fail if they are made twice.
 func TestChangesOutliveTheSessionOfTheirMount(t *testing.T) {
 	testmode.Long(t)
-	o := startOutages(t, "native", true)
+	r, network, points := startOnFourHosts(t, "MILLRACE_FUSE_HARD=true", "MILLRACE_CLIENT_RETRY_FOR=5s")
+	o := &outages{dir: points[0] + "/scratch/", other: points[1] + "/scratch/"}
 	f := o.written(t, "f", os.O_TRUNC)
 	var all errgroup.Group
 	var rounds atomic.Int32
@@ -289,10 +291,12 @@ func TestChangesOutliveTheSessionOfTheirMount(t *testing.T) {
 		})
 	}
 	must.Eventually(t, "they are busy", func() bool { return rounds.Load() > 100 })
-	must.OK(t, o.mount.Pause())
-	o.awaitExpiry(t)
+	heal, err := network.Isolate(t.Context(), "host-0")
+	must.OK(t, err)
+	must.Eventually(t, "the sessions of its mount and worker expire", func() bool {
+		return strings.Count(r.Masters()[1].LogTail()+r.Masters()[2].LogTail(), "a session has expired") >= 2
+	})
 	over.Store(true)
-	must.OK(t, errors.Join(o.mount.Resume(), all.Wait(), f.Close()))
+	must.OK(t, errors.Join(heal(t.Context()), all.Wait(), f.Close()))
 	wantFile(t, o.other+"f", []byte("before,"))
-	o.run(t, "fsck")
 }
