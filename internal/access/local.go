@@ -37,6 +37,9 @@ func LocalName(uid int) string {
 	return localPrefix + strconv.Itoa(uid)
 }
 
+// IsLocalName reports whether a name is one of LocalName.
+func IsLocalName(name string) bool { return strings.HasPrefix(name, localPrefix) }
+
 // User returns the user with a uid.
 func (p LocalPolicy) User(uid int) LocalUser {
 	in := func(uids []int) bool { return slices.Contains(uids, uid) || slices.Contains(uids, EveryUID) }

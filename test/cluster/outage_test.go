@@ -300,3 +300,22 @@ func TestChangesOutliveTheSessionOfTheirMount(t *testing.T) {
 	must.OK(t, errors.Join(heal(t.Context()), all.Wait(), f.Close()))
 	wantFile(t, o.other+"f", []byte("before,"))
 }
+
+func TestLocksOutliveALeaderOnTheirOwnHost(t *testing.T) {
+	testmode.Long(t)
+	r, _, points := startOnFourHosts(t)
+	var files []*os.File
+	for round := range 4 {
+		if next := r.Masters()[round%2]; next != r.leader(t) {
+			r.run(t, "masters", "transfer", next.Name)
+		}
+		for i, point := range points {
+			f := openFile(t, fmt.Sprint(point, "/scratch/", round, "-", i), os.O_RDWR|os.O_CREATE)
+			must.OK(t, unix.Flock(int(f.Fd()), unix.LOCK_EX))
+			files = append(files, f)
+		}
+		for _, f := range files {
+			must.OK(t, errors.Join(second(f.WriteString("x")), f.Sync()))
+		}
+	}
+}

@@ -10,6 +10,7 @@ import (
 	"millrace/cachemaster/internal/authz"
 	"millrace/cachemaster/internal/convert"
 	"millrace/cachemaster/tree"
+	"millrace/internal/access"
 	"millrace/internal/errs"
 	"millrace/internal/feature"
 	"millrace/internal/session"
@@ -80,7 +81,14 @@ func isOthers(t *tree.Tx, c *authz.Caller, id uint64) bool {
 	if s.GetWorker() != "" {
 		return !c.ActsAsWorker()
 	}
-	return s != nil && s.GetOwner() != c.Who()
+	return s != nil && !mayBe(c, s.GetOwner())
+}
+
+// mayBe reports whether a caller can be the owner of a session. Without certificates, the master of a client's own
+// host knows it by its uid, and the others by no name. So its name changes with the leader.
+func mayBe(c *authz.Caller, owner string) bool {
+	who := c.Who()
+	return who == owner || who == "" && access.IsLocalName(owner) || owner == "" && access.IsLocalName(who) && c.User.Level == access.Admin
 }
 
 // Acquire implements api.SessionServiceServer.
