@@ -164,8 +164,10 @@ func (w *world) open() {
 	if err != nil {
 		w.rt.Fatalf("open: %v", err)
 	}
-	// Space that no record knows stays charged while others have the file.
-	w.exact = !w.faulty || len(w.outside) == 0
+	// Space that no record knows stays charged while others have the file. Faults leave such space,
+	// and so do the pages that turn out damaged after a power cut.
+	spoiled := w.boot > 1 && slices.ContainsFunc(s.dirs, func(d *dir) bool { return d.unknown.Load() })
+	w.exact = !w.faulty && !spoiled || len(w.outside) == 0
 	w.s, w.faulty = s, false
 }
 
