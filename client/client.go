@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/rand"
 	"log/slog"
+	"sync/atomic"
 
 	"github.com/prometheus/client_golang/prometheus"
 
@@ -28,6 +29,9 @@ type Client struct {
 	writers       *writers
 	trees         *Trees
 	reporter      *reporter
+
+	// suspended is set while its session and its drafts are another process's; see Handover.
+	suspended atomic.Bool
 
 	tasks      *tasks
 	unregister func() // the metrics

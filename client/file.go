@@ -74,11 +74,15 @@ func (c *Client) OpenEntry(ctx context.Context, e *Entry) (*File, error) {
 		}
 		e = fresh
 	}
+	return c.newFile(e), nil
+}
+
+func (c *Client) newFile(e *Entry) *File {
 	f := &File{c: c, entry: e, usage: usage{to: c.ahead, entry: e}}
 	c.trees.hold(e, 1)
 	f.remote.Init(c.router, e.version())
 	f.local.Init(c.local, &f.remote)
-	return f, nil
+	return f
 }
 
 func (e *Entry) version() route.Version {

@@ -64,14 +64,21 @@ func (o *openInodes) list() (ids []uint64) {
 // run renews the session until ctx ends, and then releases it.
 func (t *Trees) run(ctx context.Context) {
 	for wait.For(ctx, session.RenewEvery) == nil {
-		if t.session.Current() != 0 || len(t.open.list()) > 0 {
-			_ = t.renew(ctx) // it is tried again, and readers learn of a loss by ErrStale
-		}
+		t.renewIfUsed(ctx)
+	}
+	if t.c.suspended.Load() {
+		return
 	}
 	t.session.Release(ctx, func(ctx context.Context, cc *grpc.ClientConn, id uint64) error {
 		_, err := api.NewSessionServiceClient(cc).Release(ctx, &api.ReleaseRequest{Session: id})
 		return err
 	})
+}
+
+func (t *Trees) renewIfUsed(ctx context.Context) {
+	if (t.session.Current() != 0 || len(t.open.list()) > 0) && !t.c.suspended.Load() {
+		_ = t.renew(ctx) // it is tried again, and readers learn of a loss by ErrStale
+	}
 }
 
 func (t *Trees) renew(ctx context.Context) error {

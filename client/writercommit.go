@@ -354,6 +354,9 @@ func (w *Writer) giveUp(ctx context.Context, r *reservation) {
 
 // keep tells the worker and the leader that the writer is still there.
 func (w *Writer) keep(ctx context.Context) {
+	if w.c.suspended.Load() {
+		return
+	}
 	if d := w.draft.Load(); d != nil {
 		ctx, cancel := context.WithCancel(ctx)
 		defer cancel()

@@ -30,6 +30,9 @@ func (w *Writer) Abandon() { w.Fail(cmp.Or(w.life.Err(), errWriterClosed)) }
 
 // Fail is Abandon with the error of later calls.
 func (w *Writer) Fail(why error) {
+	if w.c.suspended.Load() {
+		return
+	}
 	w.cancel()
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -47,8 +47,8 @@ type writers struct {
 	recording      atomic.Bool // see DraftReply
 
 	mu   sync.Mutex
-	open map[*Writer]struct{}
-	idle []slot // no more than there were open writers
+	open map[*Writer]bool // whether it has a slot: one that was handed over may not
+	idle []slot           // no more than there were open writers
 }
 
 func newWriters() *writers {
@@ -56,7 +56,7 @@ func newWriters() *writers {
 	budget := min(max(memory.Total/bufferShare, minBuffers), maxBuffers)
 	return &writers{
 		slots: fairshare.New(maxWriters), buffers: writebuf.New(budget), large: writebuf.New(largeBuffers),
-		journals: writebuf.NewBudget(min(budget, maxJournals)), open: make(map[*Writer]struct{}),
+		journals: writebuf.NewBudget(min(budget, maxJournals)), open: make(map[*Writer]bool),
 	}
 }
 
@@ -71,13 +71,14 @@ func userOf(ctx context.Context) string {
 func (c *Client) enterWriter(w *Writer) error {
 	c.writers.mu.Lock()
 	defer c.writers.mu.Unlock()
-	switch {
-	case c.tasks.closed.Load():
+	if c.tasks.closed.Load() {
 		return errs.E(errs.Invalid, "", "", errors.New("the client is closed"))
-	case !c.writers.slots.TryAcquire(w.user):
+	}
+	counted := c.writers.slots.TryAcquire(w.user)
+	if !counted && !c.suspended.Load() {
 		return c.writers.tooMany(w.user)
 	}
-	c.writers.open[w] = struct{}{}
+	c.writers.open[w] = counted
 	return nil
 }
 
@@ -89,10 +90,10 @@ func (s *writers) tooMany(user string) error {
 func (s *writers) leave(w *Writer) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if _, ok := s.open[w]; ok {
-		delete(s.open, w)
+	if s.open[w] {
 		s.slots.Release(w.user)
 	}
+	delete(s.open, w)
 }
 
 func (s *writers) noteRecording(reported bool) { s.recording.CompareAndSwap(false, reported) }
@@ -131,6 +132,8 @@ func (s *writers) each(f func(*Writer)) {
 // run keeps the drafts and reservations of the writers alive until ctx ends.
 func (s *writers) run(ctx context.Context) {
 	for wait.For(ctx, keepEvery) == nil {
-		s.each(func(w *Writer) { w.keep(ctx) })
+		s.keep(ctx)
 	}
 }
+
+func (s *writers) keep(ctx context.Context) { s.each(func(w *Writer) { w.keep(ctx) }) }

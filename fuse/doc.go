@@ -6,7 +6,7 @@
 // raw API, because it must control which version of a file each of the kernel's nodes stands for.
 //
 // The work is done in the packages below internal, which filesystem.go puts together. A request is
-// made killable in a hard mount, and observed by optrace. Then dispatch gives it to
+// admitted by inflight, and observed by optrace. Then dispatch gives it to
 // one of two kinds of node:
 //
 //   - pathfs: nodes by path, for under-stores that have no inodes
@@ -20,7 +20,10 @@
 //   - fileattr: modes, owners, inode numbers and extended attributes
 //   - kernel: contexts of requests, errno, ESTALE retries and notifications
 //
+// A mount can pass to another process on the same connection: suspend.go stops it between requests, state.go
+// has what the parts save, each in its handover.go, and resume.go continues from there.
+//
 // Invariants:
 //   - In a read-only mount or under-store, every change is EROFS.
-//   - Run leaves no dead mount point behind.
+//   - Run leaves no dead mount point behind, unless the mount was suspended for a successor.
 package fuse

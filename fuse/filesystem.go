@@ -12,10 +12,12 @@ import (
 
 	"millrace/client"
 	"millrace/fuse/internal/dispatch"
+	"millrace/fuse/internal/fileattr"
 	"millrace/fuse/internal/kernel"
 	"millrace/fuse/internal/pathfs"
 	"millrace/fuse/internal/shared"
 	"millrace/fuse/internal/treefs"
+	"millrace/internal/errs"
 	"millrace/internal/nspath"
 )
 
@@ -25,30 +27,62 @@ const unlockAtEnd = time.Second
 // fileSystem is the parts of a running mount.
 type fileSystem struct {
 	*shared.State
-	paths *pathfs.FS
-	trees *treefs.FS // nil if trees are served by their paths
-	kinds dispatch.Kinds
-	// forwarded are the kinds of locks that the kernel asks the mount for, as capabilities.
-	forwarded uint64
+	paths     *pathfs.FS
+	trees     *treefs.FS // nil if trees are served by their paths
+	kinds     dispatch.Kinds
+	terms     terms
+	inherited bool           // from another process
+	locker    *client.Locker // may be nil
 }
 
-// assemble decides what the mount can do, and makes its parts. They live as long as life.
-func (m *Mount) assemble(ctx, life context.Context, root *client.Entry) (*fileSystem, error) {
-	showsWritable := sync.OnceValues(func() (bool, error) { return m.showsWritable(ctx, root) })
-	changer, err := m.changer(showsWritable)
-	if err != nil {
-		return nil, err
+// terms are what a mount has settled with the kernel at its start, and keeps in all its processes.
+type terms struct {
+	Point string // without symbolic links
+	Root  *client.Entry
+	Look  fileattr.Look
+	// Forwarded are the kinds of locks that the kernel asks the mount for, as capabilities.
+	Forwarded                  uint64
+	Locks                      string
+	NoOpen, AllowOther, NoExec bool
+
+	Init         gofuse.InitIn
+	Capabilities uint64 // that were asked for, beyond go-fuse's own
+	MaxWrite     int
+}
+
+// decide finds out what a new mount can do.
+func (m *Mount) decide(ctx context.Context) (t terms, err error) {
+	t = terms{Look: m.look, Locks: m.cfg.Locks, NoOpen: m.cfg.NoOpen, AllowOther: m.cfg.AllowOther, NoExec: m.cfg.NoExec}
+	if t.Point, err = m.prepare(ctx); err != nil {
+		return t, err
 	}
-	m.look.Writes = changer != nil
-	m.look.ACLs = m.hasACLs(root, m.look.Writes, showsWritable)
+	if t.Root, err = m.client.Stat(ctx, m.root, client.StatOptions{}); err != nil {
+		return t, err
+	} else if !t.Root.Dir {
+		return t, errs.E(errs.NotDir, "stat", m.root, nil)
+	}
+	showsWritable := sync.OnceValues(func() (bool, error) { return m.showsWritable(ctx, t.Root) })
+	if t.Look.Writes, err = m.writes(showsWritable); err != nil {
+		return t, err
+	}
+	t.Look.ACLs = m.hasACLs(t.Root, t.Look.Writes, showsWritable)
+	t.Forwarded = m.forwardedLocks(t.Look.Writes, showsWritable)
+	return t, nil
+}
+
+// assemble makes the parts of a mount. They live as long as life.
+func (m *Mount) assemble(life context.Context, t terms) *fileSystem {
+	var changer Changer
+	if t.Look.Writes {
+		changer, _ = m.client.(Changer)
+	}
+	root, locks := t.Root, lockerOf(&m.cfg, m.client)
 	o := shared.Options{
-		Look: m.look, EntryCache: int64(m.cfg.EntryCache), ListedNodes: m.cfg.ListedNodes,
+		Look: t.Look, EntryCache: int64(m.cfg.EntryCache), ListedNodes: m.cfg.ListedNodes,
 		ListXattrs: m.cfg.ListXattrs, NoOpen: m.cfg.NoOpen,
 	}
-	fs := &fileSystem{
-		State:     shared.New(life, o, m.client, m.openEntry, lockerOf(&m.cfg, m.client), m.log),
-		forwarded: m.forwardedLocks(m.look.Writes, showsWritable),
-	}
+	fs := &fileSystem{State: shared.New(life, o, m.client, m.openEntry, locks, m.log), terms: t}
+	fs.locker, _ = locks.(*client.Locker)
 	fs.Files.Spliced = cmp.Or(m.spliced, fs.Files.Spliced)
 	if c, ok := m.client.(treeClient); ok && !m.cfg.NoOpen {
 		fs.trees = treefs.New(fs.State, c.Trees(), root)
@@ -62,7 +96,7 @@ func (m *Mount) assemble(ctx, life context.Context, root *client.Entry) (*fileSy
 	if fs.paths.Back != nil {
 		fs.kinds.Back = fs.paths.Back
 	}
-	return fs, nil
+	return fs
 }
 
 // start comes before the first request, and begins the work in the background.
@@ -75,8 +109,8 @@ func (fs *fileSystem) start(conn kernel.Conn, passthrough bool) {
 		checkKernel(fs.Log, conn.Capabilities)
 	}
 	fs.Req.Workers.Go(fs.Req.Run)
-	if fs.forwarded != 0 {
-		fs.Req.Background(fs.Locks.Run)
+	if fs.terms.Forwarded != 0 {
+		fs.Req.Background(func(ctx context.Context) { fs.Locks.Run(ctx, fs.Req.Gate.Do) })
 	}
 	fs.paths.Start()
 	if fs.trees != nil {
@@ -92,10 +126,18 @@ func (fs *fileSystem) end(ctx context.Context) {
 	fs.paths.End()
 	fs.Dirs.Close()
 	fs.Files.Close()
-	if fs.forwarded != 0 {
+	if fs.terms.Forwarded != 0 {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), unlockAtEnd)
 		defer cancel()
 		fs.Locks.Close(ctx)
+	}
+	fs.Req.Workers.Wait()
+}
+
+// leave is end for a mount that was handed over.
+func (fs *fileSystem) leave() {
+	if fs.trees != nil {
+		fs.trees.Leave()
 	}
 	fs.Req.Workers.Wait()
 }
@@ -108,19 +150,16 @@ func checkKernel(log *slog.Logger, capabilities uint64) {
 	}
 }
 
-// changer returns what the mount writes with; nil if it is to be read-only.
-func (m *Mount) changer(showsWritable func() (bool, error)) (Changer, error) {
-	c, ok := m.client.(Changer)
-	switch {
+// writes reports false if the mount is to be read-only.
+func (m *Mount) writes(showsWritable func() (bool, error)) (bool, error) {
+	switch _, ok := m.client.(Changer); {
 	case !ok || m.cfg.Write == WriteOff || m.cfg.NoOpen:
-		return nil, nil
+		return false, nil
 	case m.cfg.Write == WriteOn:
-		return c, nil
+		return true, nil
+	default:
+		return showsWritable()
 	}
-	if writable, err := showsWritable(); !writable {
-		return nil, err
-	}
-	return c, nil
 }
 
 // showsWritable reports whether the mount has an under-store that can be written.

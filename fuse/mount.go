@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"log/slog"
 	"os"
-	"os/exec"
 	"path"
 	"path/filepath"
 	"slices"
@@ -18,7 +17,6 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/sys/unix"
 
-	"millrace/client"
 	"millrace/fuse/internal/dispatch"
 	"millrace/fuse/internal/fileattr"
 	"millrace/fuse/internal/kernel"
@@ -45,6 +43,10 @@ type Mount struct {
 	backer    func(*gofuse.Server) kernel.Server
 	ready     chan struct{}
 	readyOnce sync.Once
+
+	dataDir     string       // see Advertise
+	inheritance *inheritance // nil for a new mount
+	running     *running     // set when it is ready
 }
 
 // New prepares a mount of the namespace path root at mountPoint; nothing
@@ -83,7 +85,7 @@ func (m *Mount) Check(ctx context.Context) error {
 // Run clears a dead mount point, mounts, and serves until ctx ends or
 // somebody unmounts, which is no error. When ctx ends, programs that hold
 // files open get Config.UnmountTimeout to close them; then they are cut off.
-// No mount is left when Run returns.
+// No mount is left when Run returns, except after Suspend.
 func (m *Mount) Run(ctx context.Context) error {
 	if err := m.run(ctx); err != nil {
 		return errs.Wrap(err, "mount", m.point)
@@ -92,22 +94,14 @@ func (m *Mount) Run(ctx context.Context) error {
 }
 
 func (m *Mount) run(ctx context.Context) error {
-	point, err := m.prepare(ctx)
-	if err != nil {
-		return err
-	}
-	root, err := m.client.Stat(ctx, m.root, client.StatOptions{})
-	switch {
-	case err != nil:
-		return err
-	case !root.Dir:
-		return errs.E(errs.NotDir, "stat", m.root, nil)
-	}
-
 	// Requests live as long as the mount, which is a little longer than ctx.
 	serving, stop := context.WithCancel(m.withOutages(context.WithoutCancel(ctx)))
 	defer stop()
-	fs, err := m.assemble(ctx, serving, root)
+	build, connect := m.build, m.mount
+	if i := m.inheritance; i != nil {
+		build, connect, m.inheritance = i.restore, i.attach, nil
+	}
+	fs, err := build(ctx, serving)
 	if err != nil {
 		return err
 	}
@@ -120,8 +114,8 @@ func (m *Mount) run(ctx context.Context) error {
 	defer unregister()
 
 	defer makeReadersRoom()()
-	raw, serve := m.killable(observed, fs, stop)
-	server, err := m.mount(ctx, raw, point, m.look.Writes, fs.forwarded)
+	raw, serve := m.admit(advertising{observed, m.dataDir}, fs, stop)
+	server, err := connect(ctx, raw, fs)
 	if err != nil {
 		return err
 	}
@@ -132,166 +126,71 @@ func (m *Mount) run(ctx context.Context) error {
 	if c, ok := m.client.(aheadReader); ok {
 		defer c.ReadAhead(fs.Entries.Listing)()
 	}
-	served := make(chan struct{})
+	r := &running{fs: fs, server: server, stop: stop, served: make(chan struct{})}
 	go func() {
-		defer close(served)
+		defer close(r.served)
 		serve(server)
 	}()
 	if err := server.WaitMount(); err != nil {
 		m.log.LogAttrs(ctx, slog.LevelDebug, "wait for the mount", slog.Any("error", err))
 	}
+	return m.awaitEnd(ctx, r)
+}
+
+// running is a mount that is served.
+type running struct {
+	fs     *fileSystem
+	server *gofuse.Server
+	stop   context.CancelFunc // ends the requests
+	served chan struct{}      // closed when the server has ended
+
+	ending    sync.Mutex // held by Suspend, and for good by the end
+	suspended bool
+}
+
+func (m *Mount) build(ctx, life context.Context) (*fileSystem, error) {
+	t, err := m.decide(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return m.assemble(life, t), nil
+}
+
+// awaitEnd says that the mount is ready, and returns when it is over.
+func (m *Mount) awaitEnd(ctx context.Context, r *running) error {
+	point := r.fs.terms.Point
 	entry := m.mounted(point)
 	m.tune(ctx, entry)
+	if m.running = r; r.fs.inherited {
+		r.fs.paths.Revalidate()
+	}
 	m.readyOnce.Do(func() { close(m.ready) })
-	m.log.LogAttrs(ctx, slog.LevelInfo, "mounted", slog.String("path", m.root), slog.String("mount_point", point),
-		slog.Bool("writable", m.look.Writes))
-
+	m.log.LogAttrs(ctx, slog.LevelInfo, "mounted", slog.String("path", m.root), slog.String("mount_point", point), slog.Bool("writable", r.fs.Look.Writes))
 	select {
-	case <-served:
+	case <-r.served:
 	case <-ctx.Done():
-		if err := m.unmount(context.WithoutCancel(ctx), point, entry, stop, served); err != nil {
+	}
+	if r.ending.Lock(); r.suspended {
+		<-ctx.Done()
+		r.stop()
+		r.fs.leave()
+		return nil
+	}
+	select {
+	case <-r.served:
+	default:
+		if !isOurs(entry) { // it has come from another mount namespace
+			entry = m.mounted(point)
+		}
+		if err := m.unmount(context.WithoutCancel(ctx), point, entry, r.stop, r.served); err != nil {
 			return err
 		}
 	}
-	stop()
-	<-served
-	fs.end(ctx)
+	r.stop()
+	<-r.served
+	r.fs.end(ctx)
 	m.log.LogAttrs(ctx, slog.LevelInfo, "unmounted", slog.String("mount_point", point))
 	return nil
-}
-
-// prepare makes sure that the mount point can be mounted on, and returns its
-// absolute path without symbolic links.
-func (m *Mount) prepare(ctx context.Context) (string, error) {
-	point, err := canonical(m.point)
-	if err != nil {
-		return "", err
-	}
-	cleared, err := clearDead(ctx, point)
-	if err != nil {
-		return "", err
-	}
-	if cleared > 0 {
-		m.log.LogAttrs(ctx, slog.LevelWarn, "cleared the dead mount of an earlier run", slog.String("mount_point", point))
-	}
-	info, err := os.Lstat(point)
-	switch {
-	case errors.Is(err, os.ErrNotExist):
-		return "", errs.E(errs.NotFound, "", "", errors.New("the mount point does not exist")).WithHint("mkdir " + point)
-	case errors.Is(err, unix.ENOTCONN):
-		return "", errs.E(errs.Busy, "", "", errors.New("a dead mount of another file system is here")).WithHint("umount -l " + point)
-	case err != nil:
-		return "", err
-	case !info.IsDir():
-		return "", errs.E(errs.NotDir, "", "", errors.New("the mount point is not a directory")).WithHint("choose an empty directory")
-	case m.cfg.NonEmpty:
-		return point, nil
-	}
-	names, err := os.ReadDir(point)
-	switch {
-	case err != nil:
-		return "", err
-	case len(names) > 0:
-		return "", errs.E(errs.NotEmpty, "", "", fmt.Errorf("the mount point holds %s, which the mount would hide", names[0].Name())).
-			WithHint("choose an empty directory, or -o nonempty (--mount-opt nonempty of millrace up)")
-	}
-	return point, nil
-}
-
-func (m *Mount) mount(ctx context.Context, fs gofuse.RawFileSystem, point string, writes bool, locks uint64) (*gofuse.Server, error) {
-	if err := checkDevice(m.device); err != nil {
-		return nil, err
-	}
-	root := os.Geteuid() == 0
-	options := &gofuse.MountOptions{
-		AllowOther:           m.cfg.AllowOther,
-		Options:              []string{"default_permissions"},
-		Name:                 fsSubtype,
-		FsName:               sourceOf(m.cfg.Masters, m.root),
-		MaxBackground:        m.cfg.MaxBackground,
-		MaxWrite:             kernel.MaxRead,
-		MaxReadAhead:         int(m.cfg.ReadAhead),
-		IgnoreSecurityLabels: !m.look.ACLs,
-		// Without the second, NFS could export the mount, until the kernel forgets
-		// the first name: what it keeps of a file is a node ID.
-		ExtraCapabilities: gofuse.CAP_DIRECT_IO_ALLOW_MMAP | gofuse.CAP_NO_EXPORT_SUPPORT | locks,
-		DirectMountStrict: root,
-		DirectMountFlags:  unix.MS_NOSUID | unix.MS_NODEV,
-		Logger:            slog.NewLogLogger(m.log.Handler(), slog.LevelWarn),
-	}
-	if m.look.ACLs {
-		options.ExtraCapabilities |= gofuse.CAP_POSIX_ACL | gofuse.CAP_DONT_MASK | gofuse.CAP_SETXATTR_EXT
-	}
-	switch {
-	case writes:
-		options.MaxWrite = kernel.MaxWrite
-		options.Options = append(options.Options, "max_read="+strconv.Itoa(kernel.MaxRead))
-		options.ExtraCapabilities |= gofuse.CAP_ATOMIC_O_TRUNC // or O_TRUNC would look like truncate(2), which commits
-	case root:
-		options.DirectMountFlags |= unix.MS_RDONLY
-	default:
-		options.Options = append(options.Options, "ro")
-	}
-	if m.cfg.NoExec {
-		options.DirectMountFlags |= unix.MS_NOEXEC
-	}
-	if !root {
-		if m.cfg.NoExec {
-			options.Options = append(options.Options, "noexec")
-		}
-		if !haveFusermount() {
-			return nil, errs.E(errs.Permission, "", "", errors.New("mounting needs root or fusermount3")).
-				WithHint("run as root, or install the package fuse3")
-		}
-	}
-	server, err := gofuse.NewServer(fs, point, options)
-	if err == nil {
-		return server, nil
-	}
-	if e := m.mounted(point); isOurs(e) { // it failed behind the mount itself
-		err = errors.Join(err, detach(context.WithoutCancel(ctx), point))
-	}
-	switch {
-	case errors.Is(err, unix.EPERM) || errors.Is(err, unix.EACCES):
-		return nil, errs.E(errs.Permission, "", "", err).
-			WithHint("mounting needs CAP_SYS_ADMIN; in a container: --cap-add SYS_ADMIN --device /dev/fuse")
-	default:
-		return nil, err
-	}
-}
-
-// checkDevice says what to do when this host offers no FUSE.
-func checkDevice(device string) error {
-	f, err := os.OpenFile(device, os.O_RDWR, 0)
-	if err != nil {
-		return deviceRefused(device, err)
-	}
-	return f.Close()
-}
-
-func deviceRefused(device string, err error) error {
-	if pe, ok := errors.AsType[*os.PathError](err); ok {
-		err = pe.Err // the path is named already
-	}
-	switch {
-	case errors.Is(err, os.ErrNotExist), errors.Is(err, unix.ENODEV), errors.Is(err, unix.ENXIO):
-		return errs.E(errs.Unsupported, "open", device, err).
-			WithHint("load the kernel module (modprobe fuse); in a container: --device /dev/fuse --cap-add SYS_ADMIN")
-	case errors.Is(err, os.ErrPermission):
-		return errs.E(errs.Permission, "open", device, err).
-			WithHint("run as root, or allow the device to this user; in a container: --device /dev/fuse --cap-add SYS_ADMIN")
-	default:
-		return errs.Wrap(err, "open", device)
-	}
-}
-
-func haveFusermount() bool {
-	for _, name := range []string{"fusermount3", "fusermount"} {
-		if _, err := exec.LookPath(name); err == nil {
-			return true
-		}
-	}
-	return false
 }
 
 // mounted returns the mount's line of the mount table, zero if it is gone.

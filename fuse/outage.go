@@ -8,8 +8,8 @@ import (
 	gofuse "github.com/hanwen/go-fuse/v2/fuse"
 	"golang.org/x/time/rate"
 
+	"millrace/fuse/internal/inflight"
 	"millrace/fuse/internal/kernel"
-	"millrace/fuse/internal/killable"
 	"millrace/internal/outage"
 	"millrace/internal/wait"
 )
@@ -25,13 +25,13 @@ func (m *Mount) withOutages(ctx context.Context) context.Context {
 	})
 }
 
-// killable returns what the kernel is to talk to, and a function that serves it until the connection ends.
+// admit returns what the kernel is to talk to, and a function that serves it until the connection ends.
 // stop ends the calls that still wait after an unmount.
-func (m *Mount) killable(raw gofuse.RawFileSystem, fs *fileSystem, stop func()) (_ gofuse.RawFileSystem, serve func(*gofuse.Server)) {
+func (m *Mount) admit(raw gofuse.RawFileSystem, fs *fileSystem, stop func()) (_ gofuse.RawFileSystem, serve func(*gofuse.Server)) {
+	raw, calls := inflight.Wrap(raw, &fs.Req.Gate, m.cfg.Hard, fs.isLocked)
 	if !m.cfg.Hard {
 		return raw, (*gofuse.Server).Serve
 	}
-	raw, calls := killable.Wrap(raw, fs.isLocked)
 	return raw, func(s *gofuse.Server) {
 		device := kernel.DeviceOf(s)
 		fs.Req.Background(func(ctx context.Context) { calls.Run(ctx, device.Interrupt) })

@@ -67,7 +67,7 @@ func (n *node) startCSI(ctx context.Context, p CSIPlan) error {
 			return err
 		}
 	}
-	return n.startCSIOps(ctx, p.HTTPListen, through, reg)
+	return n.startCSIOps(ctx, p.HTTPListen, through, reg, func() error { return nil })
 }
 
 // dialCSI returns a client that is closed with the node.
@@ -91,12 +91,12 @@ func (n *node) serveSocket(ctx context.Context, what, path, flag string, serve f
 	return nil
 }
 
-// startCSIOps comes last in a process of the CSI driver, which is ready from then on.
-func (n *node) startCSIOps(ctx context.Context, address string, through security.Transport, metrics *daemon.Registry) error {
+// startCSIOps comes last in a process of the CSI driver.
+func (n *node) startCSIOps(ctx context.Context, address string, through security.Transport, metrics *daemon.Registry, ready func() error) error {
 	l, err := n.listen(ctx, csiRole, "http", daemon.Endpoint{What: "the driver's HTTP", Setting: "--http-listen", Network: "tcp", Address: address})
 	if err != nil {
 		return err
 	}
-	n.group.Start(ctx, "CSI HTTP", n.opsServer(csiRole, l, through, metrics, func() error { return nil }).Run)
+	n.group.Start(ctx, "CSI HTTP", n.opsServer(csiRole, l, through, metrics, ready).Run)
 	return nil
 }

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"millrace/internal/logging"
+	"millrace/internal/upgrade"
 )
 
 // Deps is what roles need besides their settings.
@@ -21,6 +22,8 @@ type Deps struct {
 	// Output gets what instances log that are processes of their own, each line
 	// with the instance's name before it.
 	Output io.Writer
+	// Process lets Remount replace the binary of a mount. It is that of BeginProcess, or nil.
+	Process *upgrade.Process
 }
 
 // Environ is an environment, as os.Environ returns it.

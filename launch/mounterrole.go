@@ -24,6 +24,8 @@ type MounterPlan struct {
 	DataDir, Socket, HTTPListen string
 	// Flags are given to each `millrace mount`.
 	Flags []string
+	// TakeOver asks a mounter that has DataDir to retire.
+	TakeOver bool
 }
 
 // RunMounter keeps the volumes of a Kubernetes node mounted until ctx ends.
@@ -39,8 +41,8 @@ func RunMounter(ctx context.Context, s *Settings, d Deps, p MounterPlan) error {
 }
 
 func (n *node) startMounter(ctx context.Context, p MounterPlan) error {
-	if err := n.lock(p.DataDir, "--data-dir"); err != nil {
-		return err
+	if err := os.MkdirAll(p.DataDir, 0o700); err != nil {
+		return errs.Wrap(err, "make data directory", p.DataDir)
 	}
 	reg := daemon.NewRegistry(n.settings.Cluster.Instance)
 	through, err := n.secure(ctx, security.Client, p.DataDir, reg)
@@ -49,9 +51,28 @@ func (n *node) startMounter(ctx context.Context, p MounterPlan) error {
 	}
 	counters := &mountCounters{through: through, log: n.log, sums: make(map[string]*counter)}
 	reg.MustRegister(counters)
-	start := func(ctx context.Context, v mounter.Volume, point, dataDir string) (*child.Process, error) {
+	names, err := n.dialCSI(ctx, "csi mounter", through)
+	if err != nil {
+		return err
+	}
+	m, err := mounter.New(p.DataDir, n.starter(counters, p.Flags), names, n.log.With("role", "mounter"), reg)
+	if err != nil {
+		return err
+	}
+	m.TakeOver = ifServed(n.starter(counters, append(slices.Clone(p.Flags), "--take-over")))
+	if err := n.startInCharge(ctx, p, m); err != nil {
+		return err
+	}
+	if err := n.startCSIOps(ctx, p.HTTPListen, through, reg, m.Ready); err != nil {
+		return err
+	}
+	return n.addresses.Write(p.DataDir)
+}
+
+func (n *node) starter(counters *mountCounters, flags []string) mounter.Starter {
+	return func(ctx context.Context, v mounter.Volume, point, dataDir string) (*child.Process, error) {
 		args := []string{"mount", point, "--path", v.Path, "--options", volumeOptions(v), "--data-dir", dataDir, "--http-listen", Loopback + ":0"}
-		mount, err := n.startChild(ctx, slices.Concat(args, p.Flags))
+		mount, err := n.startChild(ctx, slices.Concat(args, flags))
 		if err != nil {
 			return nil, err
 		}
@@ -62,21 +83,6 @@ func (n *node) startMounter(ctx context.Context, p MounterPlan) error {
 		}
 		return mount, nil
 	}
-	names, err := n.dialCSI(ctx, "csi mounter", through)
-	if err != nil {
-		return err
-	}
-	m, err := mounter.New(p.DataDir, start, names, n.log.With("role", "mounter"), reg)
-	if err != nil {
-		return err
-	}
-	if err := n.serveSocket(ctx, "the mounter", p.Socket, "--socket", m.Serve); err != nil {
-		return err
-	}
-	if err := n.startCSIOps(ctx, p.HTTPListen, through, reg); err != nil {
-		return err
-	}
-	return n.addresses.Write(p.DataDir)
 }
 
 // volumeOptions opens a volume to whichever user its pod runs as, unless the volume's

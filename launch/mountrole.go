@@ -11,6 +11,7 @@ import (
 	"millrace/client"
 	"millrace/fuse"
 	"millrace/internal/daemon"
+	"millrace/internal/errs"
 	"millrace/internal/security"
 )
 
@@ -63,6 +64,10 @@ func (n *node) startMount(ctx context.Context, spec mountSpec) error {
 		return errors.Join(err, c.Close())
 	}
 	m.TraceTo(tracer)
+	upgrades := &remounts{node: n, mount: m, alone: spec.alone, dir: spec.dataDir}
+	if err := upgrades.prepare(); err != nil {
+		return errors.Join(err, c.Close())
+	}
 	ops := n.opsServer("mount", spec.http, through, reg, func() error {
 		select {
 		case <-m.Ready():
@@ -92,6 +97,7 @@ func (n *node) startMount(ctx context.Context, spec mountSpec) error {
 	defer release()
 	select {
 	case <-m.Ready():
+		upgrades.start(ctx)
 		return nil
 	case <-bound.Done():
 		return fmt.Errorf("mount %s: %w", spec.point, context.Cause(bound))
@@ -118,6 +124,8 @@ type MountPlan struct {
 	Point   string // absolute
 	Root    string // path of the namespace
 	DataDir string // its own, as process.MountDir names it
+	// TakeOver continues the mount of the process that has DataDir, which then exits. It needs Deps.Process.
+	TakeOver bool
 }
 
 // RunMount runs a FUSE mount in this process until ctx ends or somebody unmounts.
@@ -125,6 +133,16 @@ func RunMount(ctx context.Context, s *Settings, d Deps, p MountPlan) error {
 	n, err := newNode(s, d)
 	if err != nil {
 		return err
+	}
+	if checks := d.Process.Checking() != 0; checks || p.TakeOver && n.resources.mount() == nil {
+		if err := n.findRoot(ctx, p.Root); err != nil {
+			return err
+		} else if checks {
+			return passCheck(d.Process)
+		}
+		if err := d.Process.Take(ctx, p.DataDir, fuse.StateFormat()); err != nil {
+			return errs.Wrap(err, "take over", p.Point)
+		}
 	}
 	if err := n.lock(p.DataDir, "another mount point"); err != nil {
 		return n.fail(ctx, err)
@@ -144,4 +162,12 @@ func RunMount(ctx context.Context, s *Settings, d Deps, p MountPlan) error {
 	}
 	n.notify(ctx, daemon.Ready)
 	return n.finish(ctx)
+}
+
+// findRoot fails if a successor with these settings could not serve a mount.
+func (n *node) findRoot(ctx context.Context, root string) error {
+	return n.withClient(ctx, security.Client, n.settings.Cluster.Masters, func(c *client.Client) error {
+		_, err := c.Stat(ctx, root, client.StatOptions{})
+		return err
+	})
 }

@@ -54,6 +54,9 @@ type node struct {
 	sharesFiles bool           // a mount or a gateway runs beside the worker, and keeps files open too
 	created     []string       // directories to remove if the start fails
 	manager     daemon.Manager // of the service that this process is
+	resources   *resources
+	// replace is set when the roles end for an upgrade, and follows their end.
+	replace atomic.Pointer[func() error]
 
 	countingLog   sync.Once // the roles share one log, so the first alone reports its counters
 	warnedExposed sync.Once
@@ -83,7 +86,7 @@ func newNode(s *Settings, d Deps) (*node, error) {
 	}
 	return &node{
 		log: d.Log, deps: d, settings: s, addresses: daemon.Addresses{}, group: daemon.NewGroup(d.Log),
-		manager: daemon.Manager(d.Environ.Get(managerEnv)),
+		manager: daemon.Manager(d.Environ.Get(managerEnv)), resources: newResources(d.Process),
 	}, nil
 }
 
@@ -99,7 +102,7 @@ func (n *node) notify(ctx context.Context, s daemon.State) {
 
 // listen opens a listener of a role and enters its address.
 func (n *node) listen(ctx context.Context, role, name string, e daemon.Endpoint) (net.Listener, error) {
-	l, err := daemon.Listen(ctx, e)
+	l, err := n.resources.listen(ctx, role+" "+name, e)
 	if err != nil {
 		return nil, err
 	}
@@ -123,7 +126,7 @@ func (n *node) lock(dir, setting string) error {
 		return errs.E(errs.KindOf(err), "make data directory", dir, err).
 			WithHint("create it for this user, or name another with --data-dir")
 	}
-	l, err := daemon.LockDir(dir, setting)
+	l, err := n.resources.lock(dir, setting)
 	if err != nil {
 		return err
 	}
@@ -161,8 +164,17 @@ func (n *node) finish(ctx context.Context) error {
 	bound, release := n.group.Bound(ctx)
 	<-bound.Done()
 	release()
-	n.notify(ctx, daemon.Stopping)
-	return errors.Join(n.group.Wait(ctx), n.close())
+	if n.replace.Load() == nil && n.deps.Process.Inherited().Files == nil {
+		n.notify(ctx, daemon.Stopping)
+	}
+	err := errors.Join(n.group.Wait(ctx), n.close())
+	if replace := n.replace.Load(); replace != nil {
+		if err != nil {
+			n.log.WarnContext(ctx, "a role has ended badly before the upgrade", "error", err)
+		}
+		return (*replace)()
+	}
+	return err
 }
 
 // serve is finish for a single role. It first notifies systemd when the role is ready, however

@@ -8,12 +8,14 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync"
 	"time"
 
 	"millrace/client"
 	"millrace/fuse"
 	"millrace/internal/daemon"
 	"millrace/internal/errs"
+	"millrace/internal/security"
 	"millrace/launch/internal/memtier"
 	"millrace/launch/internal/up"
 	"millrace/tier"
@@ -65,9 +67,12 @@ func Up(ctx context.Context, s *Settings, d Deps, wanted Plan, ready func(Runnin
 	if err != nil {
 		return err
 	}
-	c := &localCluster{node: n, wanted: wanted}
+	c := &localCluster{node: n, wanted: wanted, resumes: n.resources.mount() != nil}
 	if err := c.makePlan(ctx); err != nil {
 		return err
+	}
+	if d.Process.Checking() != 0 {
+		return passCheck(d.Process)
 	}
 	c.rollback = up.NewRollback(wanted.DataDir)
 	if err := c.start(ctx, ready); err != nil {
@@ -92,7 +97,9 @@ func (p *Plan) request(s *Settings) up.Request {
 type localCluster struct {
 	*node
 
-	wanted   Plan
+	wanted Plan
+	// resumes says that it follows an upgrade. Its mount then does not answer until the end of the start.
+	resumes  bool
 	plan     *up.Plan
 	memory   memtier.Tier // of a worker in this process
 	rollback *up.Rollback
@@ -105,18 +112,23 @@ type localCluster struct {
 
 // makePlan decides what to start and checks the under-store. It creates nothing.
 func (c *localCluster) makePlan(ctx context.Context) (err error) {
-	c.plan, err = up.NewPlan(c.wanted.request(c.settings))
+	request := c.wanted.request(c.settings)
+	if c.resumes {
+		request.MountPoint = ""
+	}
+	c.plan, err = up.NewPlan(request)
 	if _, ok := errors.AsType[*up.PortError](err); ok {
 		return &SettingsError{err}
 	} else if err != nil {
 		return err
 	}
+	c.plan.MountPoint = c.wanted.MountPoint
 	w := &c.settings.Worker
 	w.Tiers, w.Memory = c.plan.Caches, c.plan.Memory
 	if c.memory, err = w.memory(c.plan.MemoryGiven, w.DataDir); err != nil {
 		return err
 	}
-	if err := c.notFromItself(c.plan.URI, c.plan.Options()); err != nil {
+	if err := c.notFromItself(c.plan.URI, c.plan.Options()); err != nil || c.resumes {
 		return err
 	}
 	empty, err := c.plan.Probe(ctx, UnderStores())
@@ -147,7 +159,9 @@ func (c *localCluster) start(ctx context.Context, ready func(Running) error) err
 		}
 	}
 	c.rollback.Commit()
-	c.created = nil
+	if c.created = nil; c.resumes {
+		return nil
+	}
 	masterHTTP := advertised(c.masterHTTP, hostAddress(ctx, nil).String())
 	if c.settings.Master.Console.Enabled {
 		c.log.InfoContext(ctx, "open the console in a browser", "url", c.settings.ConsoleURL(masterHTTP))
@@ -161,7 +175,8 @@ func (c *localCluster) start(ctx context.Context, ready func(Running) error) err
 // otherwise fail after everything else has started.
 func (c *localCluster) prepareMountPoint(ctx context.Context) error {
 	point := c.plan.MountPoint
-	if point == "" {
+	if point == "" || c.resumes {
+		c.rollback.MountPoint = c.resources.notes[madeMountPointNote]
 		return nil
 	}
 	if err := c.plan.CheckMountPoint(); err != nil {
@@ -170,6 +185,7 @@ func (c *localCluster) prepareMountPoint(ctx context.Context) error {
 	if err := c.rollback.MakeMountPoint(point); err != nil {
 		return err
 	}
+	c.resources.notes[madeMountPointNote] = c.rollback.MountPoint
 	m, err := fuse.New(c.settings.FUSE.Config, point, "/", nil, c.log, nil)
 	if err != nil {
 		return err
@@ -202,6 +218,7 @@ func (c *localCluster) startInProcess(ctx context.Context) error {
 	if err := c.waitReady(ctx, "master", m.Ready); err != nil {
 		return err
 	}
+	defer c.keepSession(ctx)()
 	w, err := c.startWorker(ctx, wl, c.memory, c.masters)
 	if err != nil {
 		return err
@@ -210,6 +227,21 @@ func (c *localCluster) startInProcess(ctx context.Context) error {
 		return err
 	}
 	return c.bind(ctx, w.Refresh)
+}
+
+// keepSession keeps the locks and open files of a suspended mount until stop is called: workers may take long to start.
+func (c *localCluster) keepSession(ctx context.Context) (stop func()) {
+	ctx, cancel := context.WithCancel(ctx)
+	var keeping sync.WaitGroup
+	if files := c.resources.mount(); files != nil {
+		keeping.Go(func() { // after a failure, the mount's own start says why
+			_ = c.withClient(ctx, security.Admin, c.masters, func(cl *client.Client) error { return fuse.KeepSession(ctx, cl, files) })
+		})
+	}
+	return func() {
+		cancel()
+		keeping.Wait()
+	}
 }
 
 // listenClients opens the listeners of the mount and the gateway. They are the last ones, so
@@ -233,6 +265,12 @@ func (c *localCluster) bind(ctx context.Context, refresh func(context.Context) e
 	ctx, release := c.group.Bound(ctx)
 	defer release()
 	return c.withAdmin(ctx, func(cl *client.Client) error {
+		if c.resumes { // it is bound, and its mount must come back whatever the under-store does
+			ctx, cancel := context.WithTimeout(ctx, startTimeout)
+			defer cancel()
+			_, err := WaitServing(ctx, cl)
+			return err
+		}
 		if err := c.plan.LeaveWriteBack(ctx, cl, c.uploads(ctx)); err != nil { // which takes as long as the uploads do
 			return err
 		}

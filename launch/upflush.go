@@ -2,8 +2,6 @@ package launch
 
 import (
 	"context"
-	"errors"
-	"log/slog"
 
 	"millrace/client"
 	"millrace/internal/daemon"
@@ -13,16 +11,7 @@ import (
 
 // withAdmin calls do with a client that has all rights.
 func (c *localCluster) withAdmin(ctx context.Context, do func(*client.Client) error) error {
-	quiet := slog.New(slog.DiscardHandler)
-	through, err := security.Open(c.settings.Security, security.Master, quiet)
-	if err != nil {
-		return err
-	}
-	cl, err := client.Dial(ctx, c.settings.ClientConfig(c.masters, c.deps.Version, through), quiet, nil)
-	if err != nil {
-		return err
-	}
-	return errors.Join(do(cl), cl.Close())
+	return c.withClient(ctx, security.Master, c.masters, do)
 }
 
 func (c *localCluster) uploads(ctx context.Context) *up.Uploads {
@@ -34,7 +23,7 @@ func (c *localCluster) uploads(ctx context.Context) *up.Uploads {
 func (c *localCluster) flushAtEnd(ctx context.Context) error {
 	c.group.Start(ctx, "write-back", func(ctx context.Context) error {
 		<-ctx.Done()
-		if !up.HasWriteBack(c.plan.DataDir) {
+		if !up.HasWriteBack(c.plan.DataDir) || c.replace.Load() != nil || c.resources.mount() != nil { // or another binary continues
 			return nil
 		}
 		ctx = context.WithoutCancel(ctx)

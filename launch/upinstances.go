@@ -17,6 +17,7 @@ import (
 	"millrace/internal/daemon"
 	"millrace/internal/errs"
 	"millrace/internal/size"
+	"millrace/internal/upgrade"
 	"millrace/launch/internal/memtier"
 	"millrace/launch/internal/supervisor"
 	"millrace/launch/internal/up"
@@ -80,6 +81,7 @@ func (c *localCluster) startInstances(ctx context.Context) error {
 	if err := c.listenClients(ctx); err != nil {
 		return err
 	}
+	defer c.keepSession(ctx)()
 	cgroups, logs := c.wanted.Limits.cgroups(ctx, c.log), &supervisor.Output{W: c.deps.Output}
 	for _, role := range []string{roleMaster, roleWorker} {
 		if err := c.supervise(ctx, layout.Of(role), cgroups, logs); err != nil {
@@ -91,7 +93,7 @@ func (c *localCluster) startInstances(ctx context.Context) error {
 
 // supervise starts instances, and waits until all of them are ready.
 func (c *localCluster) supervise(ctx context.Context, instances []up.Instance, cgroups *daemon.Cgroups, logs *supervisor.Output) error {
-	exe, err := os.Executable()
+	exe, err := upgrade.Executable()
 	if err != nil {
 		return errs.Wrap(err, "find the program", "")
 	}

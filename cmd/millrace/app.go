@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"log/slog"
-	"os"
 	"slices"
 	"strings"
 	"time"
@@ -19,6 +18,7 @@ import (
 	"millrace/internal/logging"
 	"millrace/internal/nspath"
 	"millrace/internal/size"
+	"millrace/internal/upgrade"
 	"millrace/launch"
 )
 
@@ -29,6 +29,7 @@ type app struct {
 
 	environ launch.Environ
 	args    []string // of the command line
+	process *upgrade.Process
 
 	defaultMasters bool         // the user did not say where the masters are
 	log            *logging.Log // nil until something logs
@@ -49,7 +50,7 @@ func (a *app) settings(cmd *cobra.Command, bind bindings) (*launch.Settings, *co
 	}
 	src := launch.Sources(a.environ)
 	if name != "" {
-		if src.Data, err = os.ReadFile(name); err != nil {
+		if src.Data, err = a.process.ReadConfig(name); err != nil {
 			return nil, nil, errs.Wrap(err, "read configuration", name)
 		}
 		src.File = name
@@ -84,7 +85,7 @@ func (a *app) logger(s *launch.Settings) *slog.Logger {
 // deps returns the dependencies of the roles in this process.
 func (a *app) deps(s *launch.Settings) launch.Deps {
 	log := a.logger(s)
-	return launch.Deps{Log: log, LogControl: a.log, Version: build().Version, Environ: a.environ, Output: a.stderr}
+	return launch.Deps{Log: log, LogControl: a.log, Version: build().Version, Environ: a.environ, Output: a.stderr, Process: a.process}
 }
 
 // toolRetryFor is how long a command retries while no leader answers: longer than an election

@@ -67,6 +67,7 @@ func newCSIMounterCommand(a *app) *cobra.Command {
 		},
 	}
 	csiListenFlags(c.Flags(), &p.Socket, &p.HTTPListen)
+	c.Flags().BoolVar(&p.TakeOver, "take-over", false, "take the volumes over from a mounter that has the same --data-dir and --socket, while pods use them")
 	c.Flags().StringVar(&p.DataDir, "data-dir", "", "`DIR` that records the volumes; it must outlive this process")
 	return c
 }

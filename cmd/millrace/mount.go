@@ -18,7 +18,7 @@ import (
 func newMountCommand(a *app) *cobra.Command {
 	bind := bindings{"data-dir": "fuse.data_dir", "http-listen": "fuse.http_listen"}
 	var options, root string
-	var background, unlessMounted bool
+	var background, unlessMounted, takeOver bool
 	c := &cobra.Command{
 		Use:   "mount MOUNTPOINT",
 		Short: "Mount the namespace on a local directory with FUSE",
@@ -50,7 +50,7 @@ func newMountCommand(a *app) *cobra.Command {
 			if background {
 				return startInBackground(cmd.Context(), a, "mounted on "+point+" by", dir)
 			}
-			return launch.RunMount(cmd.Context(), s, a.deps(s), launch.MountPlan{Point: point, Root: nspath.Clean(root), DataDir: dir})
+			return launch.RunMount(cmd.Context(), s, a.deps(s), launch.MountPlan{Point: point, Root: nspath.Clean(root), DataDir: dir, TakeOver: takeOver})
 		},
 	}
 	f := c.Flags()
@@ -58,6 +58,8 @@ func newMountCommand(a *app) *cobra.Command {
 	f.StringVarP(&options, "options", "o", "", "mount `OPTIONS`, separated by commas: ro, rw, hard, allow_other, uid=, gid=, umask=, file_mode=, dir_mode=, noacl, noexec, list_xattrs, passthrough=auto|off, no_open, read_ahead=, locks=cluster|local, nonempty")
 	f.BoolVar(&background, "background", false, "keep running in the background, and return once mounted")
 	f.BoolVar(&unlessMounted, "unless-mounted", false, "with --background: succeed if the same path of the same cluster is already mounted there")
+	f.BoolVar(&takeOver, "take-over", false, "continue the mount of another process, as the CSI mounter does")
+	f.Lookup("take-over").Hidden = true
 	f.String("data-dir", "", "`DIR` for lock files, addresses and logs")
 	f.String("http-listen", "", "`HOST:PORT` of /metrics, /healthz, /readyz and /debug/pprof")
 	return c

@@ -7,6 +7,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"millrace/internal/nspath"
@@ -16,6 +17,9 @@ import (
 // mountHelper is the name under which mount(8) calls this program for a line
 // of fstab, or for `mount -t millrace`.
 const mountHelper = "mount.millrace"
+
+// remountHelper is that name for a mount which mount(8) knows only from the mount table.
+const remountHelper = "mount.fuse.millrace"
 
 // defaultMasterPort is that of a master whose address names none.
 const defaultMasterPort = "7760"
@@ -40,7 +44,7 @@ func runAs(ctx context.Context, argv []string, stdin io.Reader, stdout, stderr i
 
 // commandLine returns the arguments of a command line, without the name.
 func commandLine(argv []string, home string) ([]string, error) {
-	if len(argv) == 0 || filepath.Base(argv[0]) != mountHelper {
+	if len(argv) == 0 || !slices.Contains([]string{mountHelper, remountHelper}, filepath.Base(argv[0])) {
 		return argv[min(1, len(argv)):], nil
 	}
 	return helperArgs(argv[1:], home)
@@ -94,6 +98,9 @@ func helperArgs(args []string, home string) ([]string, error) {
 	if err != nil {
 		return nil, err
 	}
+	if slices.Contains(c.options, "remount") && !c.fake {
+		return c.remountArgs(), nil
+	}
 	masters, root, err := parseMountSource(c.places[0])
 	if err != nil {
 		return nil, err
@@ -106,6 +113,19 @@ func helperArgs(args []string, home string) ([]string, error) {
 		out = append(out, "--masters", masters)
 	}
 	return append(out, c.flags(home)...), nil
+}
+
+// remountArgs leaves out the options that the kernel adds to the mount table.
+func (c *helperCall) remountArgs() []string {
+	c.options = slices.DeleteFunc(c.options, func(o string) bool {
+		name, _, _ := strings.Cut(o, "=")
+		return slices.Contains([]string{"remount", "user_id", "group_id", "max_read"}, name)
+	})
+	flags := c.flags("")
+	if i := slices.Index(flags, "-o"); i >= 0 {
+		return append([]string{"remount"}, flags[i:]...)
+	}
+	return []string{"remount", "--", c.places[1]}
 }
 
 // flags translates the options and the mount point.

@@ -24,11 +24,17 @@ const (
 // run is the whole program: it runs the command that args name and returns the
 // exit status. Data goes to stdout, everything else to stderr.
 func run(ctx context.Context, args []string, stdin io.Reader, stdout, stderr io.Writer) int {
-	a := &app{printer: &printer{stdout: stdout, stderr: stderr}, environ: os.Environ(), args: args}
+	process, err := launch.BeginProcess(os.Args)
+	if err != nil {
+		_, _ = fmt.Fprintln(stderr, "millrace:", err)
+		return exitFailed
+	}
+	a := &app{printer: &printer{stdout: stdout, stderr: stderr}, environ: os.Environ(), args: args, process: process}
 	root := newRootCommand(a) //nolint:contextcheck // cobra carries it
 	root.SetArgs(args)
 	root.SetIn(stdin)
 	cmd, err := root.ExecuteContextC(ctx)
+	err = process.Revert(ctx, err)
 	if a.log != nil {
 		a.log.Close() //nolint:contextcheck // counts are printed also after a signal
 	}
@@ -75,7 +81,7 @@ func newRootCommand(a *app) *cobra.Command {
 	f.String("log-level", "", "log `LEVEL`: debug, info, warn or error")
 	f.String("log-format", "", "log `FORMAT`: text or json")
 	root.AddCommand(
-		newUpCommand(a), newMasterCommand(a), newWorkerCommand(a), newMountCommand(a), newUmountCommand(), newGatewayCommand(a),
+		newUpCommand(a), newMasterCommand(a), newWorkerCommand(a), newMountCommand(a), newRemountCommand(a), newUmountCommand(), newGatewayCommand(a),
 		newUFSCommand(a), newLoadCommand(a), newJobsCommand(a),
 		newCopyCommand(a),
 		newLsCommand(a), newStatCommand(a), newCatCommand(a), newGetCommand(a), newDuCommand(a), newFreeCommand(a), newSyncCommand(a),

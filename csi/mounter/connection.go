@@ -13,8 +13,9 @@ import (
 )
 
 const (
-	fuseDevice = "/dev/fuse"
-	ioctlClone = 0x8004e500 // FUSE_DEV_IOC_CLONE
+	fuseDevice           = "/dev/fuse"
+	fuseMajor, fuseMinor = 10, 229
+	ioctlClone           = 0x8004e500 // FUSE_DEV_IOC_CLONE
 )
 
 // connection is a second descriptor of the connection between the kernel and a mount.
@@ -40,8 +41,9 @@ func holdConnection(pid int) (*connection, error) {
 		return nil, err
 	}
 	for _, e := range entries {
-		name, _ := os.Readlink(filepath.Join(dir, e.Name())) // others may be closed meanwhile
-		if theirs, err := strconv.Atoi(e.Name()); err == nil && name == fuseDevice {
+		var file unix.Stat_t                               // its name may be of a container that is gone
+		_ = unix.Stat(filepath.Join(dir, e.Name()), &file) // others may be closed meanwhile
+		if theirs, err := strconv.Atoi(e.Name()); err == nil && file.Rdev == unix.Mkdev(fuseMajor, fuseMinor) {
 			fd, err := unix.PidfdGetfd(process, theirs, 0)
 			if err != nil {
 				return nil, os.NewSyscallError("pidfd_getfd", err)

@@ -8,6 +8,9 @@
 // one, from where the kernel propagates it into the containers. Programs wait meanwhile
 // instead of failing; connection.go and standin.go say how.
 //
+// In an upgrade two mounters overlap. The old one retires, and the new one's processes take over the
+// connections of its mounts, one by one (successor.go).
+//
 // Invariants:
 //   - A dead mount stays below its successor until the volume is unpublished, because
 //     mounts reach a container only through the mount that it was started with.
@@ -15,6 +18,6 @@
 //     A mounter that starts brings back the volumes whose targets are still mounted.
 //   - The mounter never looks into a mount, so no mount can make it hang, and it removes
 //     no tree that may hold one.
-//   - A mounter stays at its version until the node is drained, so the protocol between it
+//   - A mounter may stay at its version until the node is drained, so the protocol between it
 //     and the plugin (protocol.go) only ever grows.
 package mounter

@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -39,9 +40,11 @@ type mount struct {
 	process      *child.Process // nil until the first start
 	connections  []*connection
 	stopWatching func()
+	inheriting   atomic.Bool // another mounter's process may serve it
 }
 
 func (v *mount) recordFile() string { return filepath.Join(v.dir, "volume.json") }
+func (v *mount) dataDir() string    { return filepath.Join(v.dir, "data") }
 func (v *mount) point() string      { return filepath.Join(v.dir, "mount") }
 
 func (v *mount) makeFiles() error {
@@ -60,14 +63,11 @@ func (v *mount) serve(ctx context.Context) error {
 	if err := detach(v.point()); err != nil {
 		return err
 	}
-	p, err := v.owner.start(ctx, v.Volume, v.point(), filepath.Join(v.dir, "data"))
+	p, err := v.owner.start(ctx, v.Volume, v.point(), v.dataDir())
 	if err != nil {
 		return err
 	}
-	c, err := holdConnection(p.PID())
-	if err != nil {
-		v.owner.log.WarnContext(ctx, "if this mount's process dies, programs get errors until it is back", "target", v.Target, "err", err)
-	}
+	c := v.hold(ctx, p)
 	if err := v.bind(ctx); err != nil {
 		if c != nil {
 			c.close()
@@ -81,6 +81,15 @@ func (v *mount) serve(ctx context.Context) error {
 	}
 	v.closeConnections(maxConnections)
 	return nil
+}
+
+// hold returns the connection of a process; nil if it cannot be had.
+func (v *mount) hold(ctx context.Context, p *child.Process) *connection {
+	c, err := holdConnection(p.PID())
+	if err != nil {
+		v.owner.log.WarnContext(ctx, "if this mount's process dies, programs get errors until it is back", "target", v.Target, "err", err)
+	}
+	return c
 }
 
 // bind puts the new mount at the target, and redirects the calls that wait for the dead one.
@@ -114,6 +123,7 @@ func (v *mount) startWatching(ctx context.Context) {
 // watch brings the mount back whenever its process ends.
 func (v *mount) watch(ctx context.Context) {
 	log := v.owner.log.With("path", v.Path, "target", v.Target)
+	v.inherit(ctx, log)
 	pauses := wait.Doubling(firstPause, longestPause, 0.2)
 	for ctx.Err() == nil {
 		if started := time.Now(); v.process != nil {

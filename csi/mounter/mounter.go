@@ -13,6 +13,7 @@ import (
 	"os"
 	"path/filepath"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -28,6 +29,10 @@ type Starter func(ctx context.Context, v Volume, point, dataDir string) (*child.
 
 // Mounter keeps the volumes of a node mounted.
 type Mounter struct {
+	// TakeOver starts the successor of the process that serves a volume for another mounter. It returns
+	// ErrNoPredecessor if there is none. It may be nil, and is set before Serve.
+	TakeOver Starter
+
 	dir      string // has a directory for each volume
 	start    Starter
 	names    *client.Client
@@ -37,6 +42,9 @@ type Mounter struct {
 
 	busy sync.Map // the targets that a call is working on
 	kept sync.Map // *mount by target
+
+	restored atomic.Bool
+	left     []*mount // to a successor
 }
 
 // New returns a mounter that keeps its records in dataDir.
@@ -66,21 +74,24 @@ func (m *Mounter) Serve(ctx context.Context, l net.Listener) error {
 	mux := http.NewServeMux()
 	mux.Handle("POST "+publishRoute, handle(m.exclusively(m.publish)))
 	mux.Handle("POST "+unpublishRoute, handle(m.exclusively(m.unpublish)))
+	m.restored.Store(true)
+	serving, retire := context.WithCancel(ctx)
+	defer retire()
+	mux.Handle("POST "+retireRoute, handle(func(context.Context, Volume) error {
+		retire()
+		return nil
+	}))
 	s := &http.Server{Handler: mux, ReadHeaderTimeout: time.Minute, BaseContext: func(net.Listener) context.Context { return ctx }}
-	defer context.AfterFunc(ctx, func() { _ = l.Close() })()
+	defer context.AfterFunc(serving, func() { _ = l.Close() })()
 	err := s.Serve(l)
 	if ctx.Err() != nil {
 		err = nil
 	}
 	_ = s.Shutdown(context.WithoutCancel(ctx)) // waits for the calls; the listener is closed already
-	var stopping sync.WaitGroup
-	for _, kept := range m.kept.Range {
-		stopping.Go(func() {
-			kept.(*mount).stopWatching()
-			kept.(*mount).stopServing()
-		})
+	if m.leave(); ctx.Err() == nil && serving.Err() != nil {
+		return ErrRetired
 	}
-	stopping.Wait()
+	m.Stop()
 	return err
 }
 
@@ -93,6 +104,7 @@ func (m *Mounter) restore(ctx context.Context) error {
 		v := &mount{owner: m, dir: filepath.Join(m.dir, e.Name())}
 		record, err := os.ReadFile(v.recordFile())
 		if err == nil && json.Unmarshal(record, &v.Volume) == nil && isMounted(v.Target) {
+			v.inheriting.Store(m.TakeOver != nil)
 			m.keep(ctx, v)
 		} else if err := v.removeFiles(); err != nil { // as after a reboot, when the kubelet asks anew
 			m.log.WarnContext(ctx, "the directory of an earlier volume stays", "dir", v.dir, "err", err)

@@ -16,6 +16,7 @@ import (
 const (
 	publishRoute   = "/v1/publish"
 	unpublishRoute = "/v1/unpublish"
+	retireRoute    = "/v1/retire"
 	maxMessage     = 64 << 10
 )
 
@@ -70,6 +71,9 @@ func (c *Client) Publish(ctx context.Context, v Volume) error { return c.call(ct
 func (c *Client) Unpublish(ctx context.Context, target string) error {
 	return c.call(ctx, unpublishRoute, Volume{Target: target})
 }
+
+// Retire has the mounter leave its volumes to a successor; see ErrRetired.
+func (c *Client) Retire(ctx context.Context) error { return c.call(ctx, retireRoute, Volume{}) }
 
 func (c *Client) call(ctx context.Context, route string, v Volume) error {
 	body, err := json.Marshal(v)

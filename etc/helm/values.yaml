@@ -127,6 +127,8 @@ node:
   resources:
     requests: {cpu: 10m, memory: 32Mi}
     limits: {memory: 256Mi}
+  # Upgrades replace the mounters under running pods. It needs Linux 6.9 on all nodes.
+  liveUpgrade: false
   # For all mounts of a node together. At a limit, the kernel might kill them all.
   mounterResources:
     requests: {cpu: 250m, memory: 512Mi}

@@ -14,6 +14,7 @@ umask: 0o022
 contents:
   - {src: "${STAGE}/millrace", dst: /usr/bin/millrace, expand: true, file_info: {mode: 0755}}
   - {src: /usr/bin/millrace, dst: /usr/sbin/mount.millrace, type: symlink}
+  - {src: /usr/bin/millrace, dst: /usr/sbin/mount.fuse.millrace, type: symlink}
   - {src: "${STAGE}/millrace.toml", dst: /etc/millrace.toml, expand: true, type: config|noreplace}
   - {src: "${STAGE}/man/*", dst: /usr/share/man/man1/, expand: true}
   - {src: "${STAGE}/bash", dst: /usr/share/bash-completion/completions/millrace, expand: true}

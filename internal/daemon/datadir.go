@@ -37,6 +37,11 @@ func LockDir(dir, setting string) (*Lock, error) {
 		return nil, errs.E(errs.KindOf(err), "lock data directory", dir, err).
 			WithHint("it must be there, and this user's: change its owner, or name another with --data-dir")
 	}
+	return LockFileOf(dir, setting, f)
+}
+
+// LockFileOf is LockDir with a descriptor of the lock file, which may hold the lock already. It owns f.
+func LockFileOf(dir, setting string, f *os.File) (*Lock, error) {
 	if err := syscall.Flock(int(f.Fd()), syscall.LOCK_EX|syscall.LOCK_NB); err != nil {
 		defer func() { _ = f.Close() }()
 		if !errors.Is(err, syscall.EWOULDBLOCK) {
@@ -50,7 +55,7 @@ func LockDir(dir, setting string) (*Lock, error) {
 		}
 		return nil, errs.E(errs.Busy, "lock data directory", dir, fmt.Errorf("in use by %s", who)).WithHint("choose another with " + setting)
 	}
-	err = errors.Join(f.Truncate(0), writeAt(f, strconv.Itoa(os.Getpid())+"\n"))
+	err := errors.Join(f.Truncate(0), writeAt(f, strconv.Itoa(os.Getpid())+"\n"))
 	if err != nil && !errors.Is(err, syscall.ENOSPC) { // on a full disk the lock holds without a name in it
 		return nil, errors.Join(errs.Wrap(err, "lock data directory", dir), f.Close())
 	}
@@ -61,6 +66,9 @@ func writeAt(f *os.File, s string) error {
 	_, err := f.WriteAt([]byte(s), 0)
 	return err
 }
+
+// SyscallConn gives access to the descriptor, whose copies hold the lock too.
+func (l *Lock) SyscallConn() (syscall.RawConn, error) { return l.f.SyscallConn() }
 
 // Close gives the lock back. The file stays: removing it would let two
 // processes hold two locks of one name.

@@ -169,3 +169,17 @@ func (k *Keeper) done(s Stamp) {
 	i, _ := slices.BinarySearch(k.waiting, s.Number)
 	k.waiting = slices.Delete(k.waiting, i, i+1)
 }
+
+// Last returns the session, and the number of the last change.
+func (k *Keeper) Last() Stamp {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return Stamp{Session: k.id, Number: k.last}
+}
+
+// Continue takes over from the keeper of another process, which makes no more changes.
+func (k *Keeper) Continue(last Stamp) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.id, k.last = last.Session, last.Number
+}

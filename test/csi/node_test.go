@@ -141,8 +141,8 @@ func (n *node) dial(name string) *grpc.ClientConn {
 	return conn
 }
 
-func (n *node) startMounter() {
-	n.mounter = n.start("csi", "mounter", "--masters", n.masters, "--socket", n.path("m.sock"), "--data-dir", n.path("mounter"))
+func (n *node) startMounter(flags ...string) {
+	n.mounter = n.start(append([]string{"csi", "mounter", "--masters", n.masters, "--socket", n.path("m.sock"), "--data-dir", n.path("mounter")}, flags...)...)
 	n.awaitSocket("m.sock")
 }
 

@@ -17,6 +17,7 @@ set -eu
 dir=$1 binary=$2 masters=$3
 mkdir "$dir/sbin" "$dir/images" "$dir/all"
 ln -s "$binary" "$dir/sbin/mount.millrace"
+ln -s "$binary" "$dir/sbin/mount.fuse.millrace"
 mount -t overlay overlay -o "lowerdir=$dir/sbin:$(realpath /sbin)" "$(realpath /sbin)" || exit 77
 mount -t tmpfs tmpfs /var/lib
 cat >"$dir/fstab" <<END
@@ -36,6 +37,15 @@ if mount -t millrace "$masters:/" "$dir/images"; then
 	echo "another path was mounted over the first" >&2
 	exit 1
 fi
+
+# By fstab, as systemctl reload does it, and by the mount table.
+exec 3<"$dir/images/f"
+mount -T "$dir/fstab" -o remount "$dir/images" 2>&1 | grep 'after a pause'
+mount "$masters:/images" "$dir/images" -o remount,ro,allow_other,_netdev -t millrace 2>&1 | grep 'after a pause'
+mount -o remount "$dir/images" 2>&1 | grep 'after a pause'
+mount -o remount,uid=7 "$dir/images" 2>&1 | grep 'unmount and mount it to change them'
+grep -q hello <&3
+exec 3<&-
 
 umount "$dir/images"
 [ ! -e "$dir/images/f" ]

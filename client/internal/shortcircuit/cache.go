@@ -8,7 +8,7 @@
 //
 // Invariants:
 //   - A read never waits for a descriptor, and a descriptor that is out needs no worker.
-//   - Descriptors, partial descriptors and requests for either never exceed the limit.
+//   - Descriptors, partial descriptors and requests for either never exceed the limit, unless they are inherited.
 //   - A descriptor that fails a read is not used again.
 //   - A recalled descriptor is closed when its last user leaves. If a worker stops
 //     answering, its unused descriptors are closed within seconds.
@@ -111,6 +111,8 @@ type sharedFile struct {
 	loads    int64       // Cache.loads then
 	came     time.Time   // from the worker
 	recalled atomic.Bool // it is not kept when its last user leaves
+
+	inherited bool // see File.Inherit; it counts as reserved
 
 	// Guarded by Cache.mu.
 	issuer     *issuer // once it is in Cache.files
@@ -365,6 +367,9 @@ func (c *Cache) release(f *sharedFile) error {
 	switch {
 	case f.users > 0:
 		return nil
+	case f.inherited:
+		c.reserved--
+		return f.file.Close()
 	case f.gone:
 		return f.file.Close()
 	}

@@ -90,3 +90,6 @@ func (j *Journal) WantsSave() bool { return j.units >= saveAt/unit }
 func (j *Journal) IsFull() bool {
 	return j.units >= fullAt/unit || !j.IsEmpty() && j.changes[len(j.changes)-1].units == 0
 }
+
+// Changes returns all, in their order. The journal still owns them.
+func (j *Journal) Changes() []Change { return j.changes }

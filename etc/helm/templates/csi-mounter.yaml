@@ -5,8 +5,13 @@ apiVersion: apps/v1
 kind: DaemonSet
 metadata: {{- include "millrace.metadata" (list $ "mounter") | nindent 2 }}
 spec:
+  {{- if .Values.node.liveUpgrade }}
+  # The new pod is ready when it has taken all mounts over. Only then is the old one deleted.
+  updateStrategy: {type: RollingUpdate, rollingUpdate: {maxSurge: 1, maxUnavailable: 0}}
+  {{- else }}
   # The mounts of a node end with this pod, so no upgrade restarts it.
   updateStrategy: {type: OnDelete}
+  {{- end }}
   selector:
     matchLabels: {{- include "millrace.labels" (list $ "mounter") | nindent 6 }}
   template:
@@ -22,6 +27,9 @@ spec:
             - --socket=/run/millrace/mounter/mounter.sock
             - --data-dir=/var/lib/millrace
             - --http-listen=:7782
+            {{- if .Values.node.liveUpgrade }}
+            - --take-over
+            {{- end }}
           {{- include "millrace.container" (list $ (dict "resources" .Values.node.mounterResources "env" .Values.node.env "securityContext" $privileged)) | nindent 10 }}
           {{- omit (include "millrace.probes" 7782 | fromYaml) "livenessProbe" | toYaml | nindent 10 }}
           volumeMounts:

@@ -2,6 +2,7 @@ package fileattr
 
 import (
 	"math/rand/v2"
+	"slices"
 	"sync"
 	"sync/atomic"
 
@@ -59,6 +60,25 @@ func (m *InodeNumbers) put(derived, number uint64) {
 		m.old, m.young = m.young, make(map[uint64]uint64)
 	}
 	m.young[derived] = number
+}
+
+// Save returns pairs of a derived number and its replacement for a handover, the older ones first.
+func (m *InodeNumbers) Save() (pairs []uint64) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for _, generation := range []map[uint64]uint64{m.old, m.young} {
+		for derived, number := range generation {
+			pairs = append(pairs, derived, number)
+		}
+	}
+	return pairs
+}
+
+// Restore is the reverse of Save.
+func (m *InodeNumbers) Restore(pairs []uint64) {
+	for pair := range slices.Chunk(pairs, 2) {
+		m.Set(pair[0], pair[1])
+	}
 }
 
 // DerivedNumber returns the inode number of a version of a file, or of a directory. It is made

@@ -1,8 +1,7 @@
 package fileattr
 
 import (
-	"hash/maphash"
-
+	"github.com/cespare/xxhash/v2"
 	lru "github.com/hashicorp/golang-lru/v2"
 
 	"millrace/client"
@@ -17,18 +16,17 @@ const maxReadLinks = 1 << 17
 // links, which would get the trust of the mount's user. So a link counts as a copy if its maker has read one
 // with the same target. It is safe for concurrent use.
 type ReadLinks struct {
-	seed    maphash.Seed
 	origins *lru.Cache[uint64, attr.Origin]
 }
 
 // NewReadLinks returns an empty set.
 func NewReadLinks() ReadLinks {
 	origins, _ := lru.New[uint64, attr.Origin](maxReadLinks) // the size is positive
-	return ReadLinks{seed: maphash.MakeSeed(), origins: origins}
+	return ReadLinks{origins: origins}
 }
 
-func (r ReadLinks) key(thread uint32, target string) uint64 {
-	return maphash.Comparable(r.seed, [2]string{procstatus.Program(thread), target})
+func (ReadLinks) key(thread uint32, target string) uint64 {
+	return xxhash.Sum64String(procstatus.Program(thread) + "\x00" + target) // a collision can only lower the trust
 }
 
 // Read returns the target of a link for a thread.
@@ -50,4 +48,20 @@ func (r ReadLinks) Origin(thread uint32, target string) attr.Origin {
 	}
 	origin, _ := r.origins.Get(r.key(thread, target))
 	return origin
+}
+
+// Save returns the set for a handover.
+func (r ReadLinks) Save() map[uint64]attr.Origin {
+	all := make(map[uint64]attr.Origin)
+	for _, key := range r.origins.Keys() {
+		all[key], _ = r.origins.Peek(key)
+	}
+	return all
+}
+
+// Restore is the reverse of Save.
+func (r ReadLinks) Restore(all map[uint64]attr.Origin) {
+	for key, origin := range all {
+		r.origins.Add(key, origin)
+	}
 }

@@ -4,4 +4,5 @@
 // Invariants:
 //   - A signal cancels a request only if it kills the process.
 //   - The end of the mount cancels all requests, and Requests.Workers waits for the goroutines that they start.
+//   - What changes nodes, open files or locks, or notifies the kernel, has entered the Gate. FORGET alone need not.
 package kernel

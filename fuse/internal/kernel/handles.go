@@ -48,13 +48,28 @@ func (h *Handles[T]) Some(match func(T) bool) bool {
 
 // All returns the values, the newest first.
 func (h *Handles[T]) All() (all []T) {
-	h.mu.Lock()
-	open := maps.Clone(h.open)
-	h.mu.Unlock()
+	open := h.ByID()
 	for _, id := range slices.Backward(slices.Sorted(maps.Keys(open))) {
 		all = append(all, open[id])
 	}
 	return all
+}
+
+// ByID returns a copy of the table.
+func (h *Handles[T]) ByID() map[uint64]T {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return maps.Clone(h.open)
+}
+
+// Put enters a handle that another process has given out.
+func (h *Handles[T]) Put(id uint64, v T) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.open == nil {
+		h.open = make(map[uint64]T)
+	}
+	h.open[id], h.last = v, max(h.last, id)
 }
 
 // Remove ends a handle.

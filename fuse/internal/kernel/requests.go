@@ -32,6 +32,7 @@ import (
 type Requests struct {
 	Life    context.Context //nolint:containedctx // of the mount; its end is the end of every request
 	Workers sync.WaitGroup
+	Gate    Gate
 	wake    chan struct{}
 	Spans   optrace.Spans
 
@@ -59,6 +60,15 @@ func (r *Requests) Begin() (context.Context, context.CancelFunc) {
 
 // Background runs f in a goroutine, until the mount ends.
 func (r *Requests) Background(f func(context.Context)) { r.Workers.Go(func() { f(r.Life) }) }
+
+// FollowUp runs f in a goroutine, as a part of work that has entered the Gate.
+func (r *Requests) FollowUp(f func()) {
+	r.Gate.Extend()
+	r.Workers.Go(func() {
+		defer r.Gate.Leave()
+		f()
+	})
+}
 
 // Context returns the context of a request, whose End must be called.
 func (r *Requests) Context(interrupt <-chan struct{}, pid uint32) *Request {

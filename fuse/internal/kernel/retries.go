@@ -155,3 +155,33 @@ func (r *Retries) Arrived(pid uint32, p string, node uint64) bool {
 	r.remove(byNode)
 	return expected
 }
+
+// SavedRetry is an expected retry in a handover.
+type SavedRetry struct {
+	PID             uint32
+	Path, Name      string
+	Node            uint64
+	ToWrite, Missed bool
+	Left            time.Duration
+}
+
+// Save returns those that were expected when the mount began to hold requests back.
+func (r *Retries) Save(held time.Time) (all []SavedRetry) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, k := range r.expected.Keys() {
+		if x, _ := r.expected.Peek(k); x.until.After(held) {
+			all = append(all, SavedRetry{k.pid, k.path, k.name, k.node, x.toWrite, x.missed, x.until.Sub(held)})
+		}
+	}
+	return all
+}
+
+// Restore is the reverse of Save. The pause between them does not count.
+func (r *Retries) Restore(all []SavedRetry) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, s := range all {
+		r.expected.Add(retryKey{s.PID, s.Path, s.Name, s.Node}, retry{time.Now().Add(s.Left), s.ToWrite, s.Missed})
+	}
+}

@@ -27,7 +27,8 @@ type watchKey struct {
 // watch is an owner that has locked by such a descriptor. Run drops it when it holds nothing. The
 // table's lock guards it.
 type watch struct {
-	pidfd   int // -1 unless its locks are known to be a process's
+	exited  bool // before this process took over
+	pidfd   int  // -1 unless its locks are known to be a process's
 	holders map[*holder]Descriptor
 }
 
@@ -37,7 +38,7 @@ func (w *watch) hasExited() bool {
 			return n > 0
 		}
 	}
-	return false
+	return w != nil && w.exited
 }
 
 func (w *watch) close() {

@@ -149,24 +149,28 @@ func (t *Table) Held() (n int) {
 func (t *Table) Losses() uint64 { return t.losses.Load() }
 
 // Run reports lost locks, frees those of ended processes, and corrects those that the masters may have
-// wrong, until ctx ends.
-func (t *Table) Run(ctx context.Context) {
+// wrong, until ctx ends. It has do run each round.
+func (t *Table) Run(ctx context.Context, do func(func())) {
 	for wait.For(ctx, tendEvery) == nil {
-		t.freeExited(ctx)
-		t.mu.Lock()
-		for h := range t.lost() {
-			t.report(h)
-		}
-		unsure := slices.Collect(maps.Keys(t.unsure))
-		t.mu.Unlock()
-		inTurn(ctx, unsure, func(h *holder) { // after a failure it stays unsure
-			if h.late != nil {
-				_ = h.finishUnlock()
-			} else {
-				_, _ = h.publish(ctx, h.ranges)
-			}
-		})
+		do(func() { t.tend(ctx) })
 	}
+}
+
+func (t *Table) tend(ctx context.Context) {
+	t.freeExited(ctx)
+	t.mu.Lock()
+	for h := range t.lost() {
+		t.report(h)
+	}
+	unsure := slices.Collect(maps.Keys(t.unsure))
+	t.mu.Unlock()
+	inTurn(ctx, unsure, func(h *holder) { // after a failure it stays unsure
+		if h.late != nil {
+			_ = h.finishUnlock()
+		} else {
+			_, _ = h.publish(ctx, h.ranges)
+		}
+	})
 }
 
 // Close frees the locks of programs that were cut off, as far as the masters answer before ctx ends.

@@ -275,7 +275,7 @@ func TestUnknownOutcomesAreTakenBack(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t)
-		go r.File.t.Run(r.t.Context())
+		go r.File.t.Run(r.t.Context(), func(tend func()) { tend() })
 		r.is(r.tryLock(r.fcntl(1, 0, 0, exclusive)), nil)
 		r.with(func() { r.down = errs.Unavailable })
 		r.is(r.tryLock(r.fcntl(1, 1, 1, exclusive)), errs.Unavailable)

@@ -13,6 +13,8 @@ type Listed struct {
 	Asked    time.Time
 	Name     string // in a tree
 	DraftIno uint64 // the inode number of a file that is being written, whose entry has only its path
+
+	bare *bareEntry // in place of all that
 }
 
 // chunk is a piece of a listing; the last one has an error or is the end.

@@ -12,6 +12,8 @@ import (
 // Dir is an open directory of one kind of node.
 type Dir interface {
 	Path() string
+	// Node returns its node ID.
+	Node() uint64
 	// Ino returns its inode number.
 	Ino() uint64
 	// List feeds its entries, and reports whether it came to their end. With anew they come from the masters.
@@ -49,8 +51,9 @@ func (t *Table) Read(cancel <-chan struct{}, in *gofuse.ReadIn, out *gofuse.DirE
 	defer ctx.End()
 	err := d.read(ctx, in.Offset, func(l Listed, next uint64) bool {
 		de := gofuse.DirEntry{Name: "..", Mode: syscall.S_IFDIR}
-		if l.Entry != nil {
-			de = d.dir.Describe(l)
+		if next > firstListed {
+			e := d.describe(l)
+			de = gofuse.DirEntry{Name: e.Name, Ino: e.Ino, Mode: e.Mode}
 		} else if next == 1 {
 			de.Name, de.Ino = ".", d.dir.Ino()
 		}

@@ -42,7 +42,7 @@ func (t *Table) IsLastClose(h *Handle, ino uint64, pid uint32) bool {
 		return false
 	}
 	last := make(chan bool, 1)
-	t.req.Workers.Go(func() {
+	t.req.FollowUp(func() {
 		_, err := os.Stat(fmt.Sprintf("/proc/%d/task/%d", pid, h.EmptiedBy))
 		s := descriptorSearch{name: path.Base(h.Ops.Path()), ino: ino, budget: procBudget}
 		last <- err == nil && !s.mayFind(strconv.FormatUint(uint64(pid), 10))

@@ -56,7 +56,7 @@ type Passthrough struct {
 // Backing is a local file that the kernel has for a node. The zero value stands for the copy mode.
 type Backing struct {
 	id   int32
-	file Descriptor
+	file Descriptor // nil if another process has registered it
 }
 
 // IsSet reports whether the node is passed through.
@@ -148,7 +148,9 @@ func (p *Passthrough) Release(b Backing) {
 	if errno := p.kernel.UnregisterBackingFd(b.id); errno != 0 {
 		p.log.Debug("unregister a backing file", slog.Any("error", errno))
 	}
-	_ = b.file.Close() // nothing was written
+	if b.file != nil {
+		_ = b.file.Close() // nothing was written
+	}
 }
 
 // refusedFor says what it is about the kernel, this process or the cache that

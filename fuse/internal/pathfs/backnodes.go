@@ -80,7 +80,7 @@ func (f *FS) dropPathName(n *node) {
 	if n.dir {
 		return
 	}
-	f.Req.Workers.Go(func() {
+	f.Req.FollowUp(func() {
 		if f.table.get(n.id) == n && !n.removed.Load() {
 			f.dentries.dropName(n.path())
 		}

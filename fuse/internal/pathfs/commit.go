@@ -59,7 +59,7 @@ func (w *Through) checkCommit(d *draft) error {
 func (w *Through) unname(d *draft) {
 	if p := d.node.path(); !d.node.removed.Load() {
 		w.removeNumbered(p)
-		w.Req.Workers.Go(func() { w.dentries.dropName(p) }) // it needs the directory's lock, whose holder may wait for the path lock
+		w.Req.FollowUp(func() { w.dentries.dropName(p) }) // it needs the directory's lock, whose holder may wait for the path lock
 	}
 }
 
@@ -67,7 +67,7 @@ func (w *Through) unname(d *draft) {
 // commit fails too, and frees the name for others.
 func (w *Through) checkWriter(d *draft) {
 	if d.writer.Err() != nil && !d.failed.Swap(true) {
-		w.Req.Workers.Go(func() { w.sync(d) })
+		w.Req.FollowUp(func() { w.sync(d) })
 	}
 }
 

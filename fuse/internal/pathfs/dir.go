@@ -43,6 +43,8 @@ type openDir struct {
 
 func (d openDir) Path() string { return d.node.path() }
 
+func (d openDir) Node() uint64 { return d.node.id }
+
 func (d openDir) Ino() uint64 {
 	v, _ := d.fs.table.state(d.node)
 	return d.fs.Numbers.Of(v.ino)

@@ -54,7 +54,7 @@ type suspect struct {
 func (f *FS) FollowInvalidations(subscribe func(func(client.Notice)) (stop func())) (stop func()) {
 	v := f.dentries
 	v.dropping.SetLimit(maxDropping)
-	unsubscribe := subscribe(func(n client.Notice) { v.apply(f.Req.Life, n) })
+	unsubscribe := subscribe(func(n client.Notice) { f.Req.Gate.Do(func() { v.apply(f.Req.Life, n) }) })
 	return func() {
 		unsubscribe()
 		_ = v.dropping.Wait() // none fails
@@ -93,7 +93,9 @@ func (v *invalidator) apply(ctx context.Context, notice client.Notice) {
 		return
 	}
 	dropped := make(chan struct{})
+	v.Req.Gate.Extend()
 	v.dropping.Go(func() error {
+		defer v.Req.Gate.Leave()
 		defer close(dropped)
 		v.dropSuspects(ctx, suspects)
 		return nil

@@ -59,7 +59,7 @@ func (n *node) attach(d *draft) {
 	n.lookups++
 	n.opening.count++
 	n.opening.draft = d
-	n.opening.readFrom(writerSource(d.writer.Writer))
+	n.opening.readFrom(&source{writer: d.writer.Writer})
 }
 
 // openDraft counts an open of a writing node, and reports false if the draft has ended.

@@ -216,7 +216,7 @@ func (p *openings) run(ctx context.Context) {
 	for {
 		select {
 		case n := <-p.relookups:
-			p.replace(n)
+			p.Req.Gate.Do(func() { p.replace(n) })
 		case <-ctx.Done():
 			return
 		}

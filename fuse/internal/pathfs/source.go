@@ -16,16 +16,23 @@ import (
 // source is where the bytes of an open node are, when they are not in the version that
 // was opened: since this mount writes the file, or has renamed or removed it.
 type source struct {
-	read  func(ctx context.Context, p []byte, off int64) (int, error)
-	close func()
+	file   openfile.File // or else
+	writer *client.Writer
 }
 
-func writerSource(w *client.Writer) *source {
-	return &source{read: func(_ context.Context, p []byte, off int64) (int, error) { return w.ReadAt(p, off) }, close: w.Abort}
+func (s *source) read(ctx context.Context, p []byte, off int64) (int, error) {
+	if s.file == nil {
+		return s.writer.ReadAt(p, off)
+	}
+	return s.file.ReadAtContext(ctx, p, off)
 }
 
-func fileSource(f openfile.File) *source {
-	return &source{read: f.ReadAtContext, close: func() { _ = f.Close() }} // it was only read
+func (s *source) close() {
+	if s.file == nil {
+		s.writer.Abort()
+	} else {
+		_ = s.file.Close() // it was only read
+	}
 }
 
 // readFrom sets the source, and closes the one before. The caller counts as an open, or
@@ -39,7 +46,7 @@ func (o *opening) readFrom(s *source) {
 // readVersion makes e the source. If it cannot be opened, the readers keep what they have.
 func (f *FS) readVersion(o *opening, e *client.Entry) {
 	if file, err := f.OpenEntry(f.Req.Life, e); err == nil {
-		o.readFrom(fileSource(file))
+		o.readFrom(&source{file: file})
 	}
 }
 
@@ -145,7 +152,7 @@ func (w *Through) readLocal(r reading) bool {
 		w.Files.CloseFile(&o.Handle)
 		return false
 	}
-	r.opening.readFrom(fileSource(file))
+	r.opening.readFrom(&source{file: file})
 	return true
 }
 
@@ -161,6 +168,6 @@ func (w *Through) preserve(r reading, remove func() error) error {
 		writer.Abort()
 		return remove()
 	}
-	r.opening.readFrom(writerSource(writer))
+	r.opening.readFrom(&source{writer: writer})
 	return nil
 }

@@ -302,7 +302,7 @@ func (f *FS) tellInRead(tell func()) {
 		return
 	}
 	told := make(chan struct{})
-	f.Req.Workers.Go(func() {
+	f.Req.FollowUp(func() {
 		defer func() { <-f.unopened.telling }()
 		defer close(told)
 		tell()
@@ -370,7 +370,7 @@ func (f *FS) runUnopened(ctx context.Context) {
 			f.closeUnopened(f.unopened.idle(now.Add(-unopenedIdle))...)
 		case <-f.unopened.stale.wake:
 			for _, id := range f.unopened.stale.take() {
-				f.Kernel.DropPages(id)
+				f.Req.Gate.Do(func() { f.Kernel.DropPages(id) })
 			}
 		case <-ctx.Done():
 			return

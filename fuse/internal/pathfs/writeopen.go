@@ -173,7 +173,7 @@ func (w *Through) expect(d *draft, pid uint32) {
 	x := &expectation{pid: pid, cancel: cancel}
 	d.holds.Add(1)
 	d.expected = append(d.expected, x)
-	w.Req.Workers.Go(func() {
+	w.Req.FollowUp(func() {
 		defer cancel()
 		<-ctx.Done()
 		defer w.lockPath(pathlock.Change, target{node: d.node}).Unlock()

@@ -93,7 +93,7 @@ func (t *FS) run(ctx context.Context) {
 			if _, busy := saving.LoadOrStore(n, nil); !busy {
 				all.Go(func() error {
 					defer saving.Delete(n)
-					n.whileUnsaved(t.saveByTime)
+					t.Req.Gate.Do(func() { n.whileUnsaved(t.saveByTime) })
 					return nil
 				})
 			}

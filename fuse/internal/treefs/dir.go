@@ -41,6 +41,8 @@ type openDir struct {
 
 func (d openDir) Path() string { return d.node.path() }
 
+func (d openDir) Node() uint64 { return d.node.id }
+
 func (d openDir) Ino() uint64 { return d.node.inode }
 
 func (d openDir) List(ctx context.Context, _ bool, to *opendir.Feeder) (end bool, _ error) {

@@ -1,7 +1,6 @@
 package treefs
 
 import (
-	"context"
 	"syscall"
 	"time"
 
@@ -17,8 +16,8 @@ func (t *FS) linger(n *node) {
 	d := n.open.draft
 	d.holders, d.lingers = 1, true
 	t.nodes.hold(n)
-	t.Req.Background(func(ctx context.Context) {
-		for wait.For(ctx, lingerPoll) == nil { // else End has the draft
+	t.Req.FollowUp(func() {
+		for wait.For(t.Req.Life, lingerPoll) == nil { // else End has the draft
 			if d.Paused() == nil || n.isUnwanted(d) {
 				n.io.Lock()
 				t.stopLingering(n, d)

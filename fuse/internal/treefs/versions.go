@@ -161,7 +161,7 @@ func (t *FS) dropPages(n *node) {
 	done := make(chan struct{})
 	before := n.dropped.Swap(&done)
 	t.dropAttr(n)
-	t.Req.Workers.Go(func() {
+	t.Req.FollowUp(func() {
 		defer close(done)
 		if t.Kernel.DropPages(n.id); before != nil {
 			<-*before

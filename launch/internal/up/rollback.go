@@ -26,7 +26,7 @@ type Rollback struct {
 	filled  []string // directories that were empty, and are emptied again
 	caches  []string // directories that held no cache
 
-	mountPoint string // set if this process created it
+	MountPoint string // set if this process created it
 }
 
 // NewRollback is called before the data directory is made and locked.
@@ -84,7 +84,7 @@ func (p *Plan) cacheDirs() (dirs []string) {
 }
 
 // Commit keeps all that the start has created, except for the mount point.
-func (r *Rollback) Commit() { *r = Rollback{mountPoint: r.mountPoint} }
+func (r *Rollback) Commit() { *r = Rollback{MountPoint: r.MountPoint} }
 
 // RemoveState is called when all roles have ended, while the data directory is still locked.
 func (r *Rollback) RemoveState() (err error) {
@@ -102,8 +102,8 @@ func (r *Rollback) RemoveState() (err error) {
 
 // RemoveDirs removes the directories that this process has made and that are empty.
 func (r *Rollback) RemoveDirs() (err error) {
-	if r.mountPoint != "" {
-		err = os.Remove(r.mountPoint)
+	if r.MountPoint != "" {
+		err = os.Remove(r.MountPoint)
 		if errors.Is(err, os.ErrNotExist) || errors.Is(err, unix.EBUSY) || errors.Is(err, unix.ENOTEMPTY) {
 			err = nil // it is gone, or others use it now
 		}
@@ -117,7 +117,7 @@ func (r *Rollback) RemoveDirs() (err error) {
 func (r *Rollback) MakeMountPoint(point string) error {
 	switch err := os.Mkdir(point, 0o755); {
 	case err == nil:
-		r.mountPoint = point
+		r.MountPoint = point
 	case !errors.Is(err, os.ErrExist):
 		return errs.Wrap(err, "make mount point", point)
 	}

@@ -1,4 +1,5 @@
-// Package killable lets a program be killed while a hard mount waits for the cluster.
+// Package inflight owns the requests under way. It passes them through the mount's gate (gate.go), and
+// lets a program be killed while a hard mount waits for the cluster.
 //
 // The kernel keeps even a killed process until its request is answered. A change cannot be canceled for
 // that, since the mount must learn its outcome. So the request is answered with EINTR while its handler
@@ -9,7 +10,7 @@
 //   - What the kernel's lock of a node would have kept behind an orphan stays behind it, and so do the node's
 //     FLUSH, RELEASE and FORGET, and any unlock. Reads never wait, since an orphan may need their pages.
 //   - The lookups and opens that an orphan yields are taken back, except for the nodes of one page of a listing.
-package killable
+package inflight
 
 import (
 	"context"
@@ -41,6 +42,8 @@ const (
 
 // Calls are the requests under way.
 type Calls struct {
+	gate      *kernel.Gate
+	killable  bool
 	postponed sync.WaitGroup
 
 	mu      sync.Mutex
@@ -48,9 +51,9 @@ type Calls struct {
 	orphans map[*call]struct{}
 }
 
-// Wrap returns a file system with requests that are killable while Calls.Run runs.
-func Wrap(inner gofuse.RawFileSystem, isLocked func(handle uint64) bool) (gofuse.RawFileSystem, *Calls) {
-	s := &Calls{running: map[*call]struct{}{}, orphans: map[*call]struct{}{}}
+// Wrap returns a file system whose requests pass a gate. Killable ones need Calls.Run.
+func Wrap(inner gofuse.RawFileSystem, gate *kernel.Gate, killable bool, isLocked func(handle uint64) bool) (gofuse.RawFileSystem, *Calls) {
+	s := &Calls{gate: gate, killable: killable, running: map[*call]struct{}{}, orphans: map[*call]struct{}{}}
 	return wrapper{inner, s, isLocked}, s
 }
 
@@ -72,7 +75,7 @@ type call struct {
 }
 
 func newCall(o order, interrupt <-chan struct{}, in *gofuse.InHeader) *call {
-	return &call{order: o, unique: in.Unique, thread: in.Pid, nodes: [2]uint64{in.NodeId, in.NodeId}, interrupt: interrupt, began: time.Now()}
+	return &call{order: o, unique: in.Unique, thread: in.Pid, nodes: [2]uint64{in.NodeId, in.NodeId}, interrupt: interrupt}
 }
 
 func (c *call) and(node uint64) *call {
@@ -125,7 +128,17 @@ func (s *Calls) enqueue(c *call) bool {
 }
 
 // do answers a request by its handler. undo follows the success of an orphan.
-func (s *Calls) do(c *call, handler func() gofuse.Status, undo ...func()) (status gofuse.Status) {
+func (s *Calls) do(c *call, handler func() gofuse.Status, undo ...func()) gofuse.Status {
+	s.enter()
+	defer s.gate.Leave()
+	if !s.killable {
+		return handler()
+	}
+	return s.track(new(*c), handler, undo) // the copy keeps other calls off the heap
+}
+
+func (s *Calls) track(c *call, handler func() gofuse.Status, undo []func()) (status gofuse.Status) {
+	c.began = time.Now()
 	s.mu.Lock()
 	if s.running[c] = (struct{}{}); s.enqueue(c) && !c.frees() {
 		c.killed = make(chan struct{})
@@ -160,7 +173,9 @@ func (s *Calls) deferred(o order, node uint64, handler func()) {
 	}
 	defer s.mu.Unlock()
 	s.beginOrphan(c)
+	s.gate.Extend()
 	s.postponed.Go(func() {
+		defer s.gate.Leave()
 		defer s.endOrphan(c)
 		c.awaitTurn()
 		handler()

@@ -1,4 +1,4 @@
-package killable
+package inflight
 
 import (
 	"context"
@@ -8,6 +8,8 @@ import (
 	"testing/synctest"
 
 	gofuse "github.com/hanwen/go-fuse/v2/fuse"
+
+	"millrace/fuse/internal/kernel"
 )
 
 const (
@@ -52,7 +54,7 @@ func wantOrder(t *testing.T, requests func(fs gofuse.RawFileSystem, interrupt <-
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		w := waiting{back: make(chan struct{}), made: make(chan string, 16)}
-		fs, calls := Wrap(w, func(handle uint64) bool { return handle == locked })
+		fs, calls := Wrap(w, new(kernel.Gate), true, func(handle uint64) bool { return handle == locked })
 		interrupt, answered := make(chan struct{}), make(chan uint64)
 		close(interrupt)
 		ctx, cancel := context.WithCancel(t.Context())

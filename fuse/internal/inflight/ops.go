@@ -1,4 +1,4 @@
-package killable
+package inflight
 
 import (
 	"syscall"
@@ -22,7 +22,7 @@ func exclusiveIf(locked bool) order {
 }
 
 func (w wrapper) closeOrder(handle uint64) order {
-	if w.isLocked(handle) {
+	if w.killable && w.isLocked(handle) {
 		return unlocking
 	}
 	return closing
@@ -50,6 +50,8 @@ func (w wrapper) Forget(node, count uint64) {
 }
 
 func (w wrapper) Release(_ <-chan struct{}, in *gofuse.ReleaseIn) {
+	w.enter()
+	defer w.gate.Leave()
 	own := *in
 	w.deferred(w.closeOrder(in.Fh), in.NodeId, func() { w.RawFileSystem.Release(nil, &own) })
 }
@@ -162,8 +164,13 @@ func (w wrapper) SetLk(cancel <-chan struct{}, in *gofuse.LkIn) gofuse.Status {
 	return w.do(newCall(lockOrder(in), cancel, &in.InHeader), func() gofuse.Status { return w.RawFileSystem.SetLk(cancel, in) })
 }
 
-func (w wrapper) SetLkw(cancel <-chan struct{}, in *gofuse.LkIn) gofuse.Status {
-	return w.do(newCall(lockOrder(in), cancel, &in.InHeader), func() gofuse.Status { return w.RawFileSystem.SetLkw(cancel, in) })
+func (w wrapper) OpenDir(cancel <-chan struct{}, in *gofuse.OpenIn, out *gofuse.OpenOut) gofuse.Status {
+	return w.do(newCall(unordered, cancel, &in.InHeader), func() gofuse.Status { return w.RawFileSystem.OpenDir(cancel, in, out) },
+		func() { w.RawFileSystem.ReleaseDir(&gofuse.ReleaseIn{Fh: out.Fh}) })
+}
+
+func (w wrapper) StatFs(cancel <-chan struct{}, in *gofuse.InHeader, out *gofuse.StatfsOut) gofuse.Status {
+	return w.do(newCall(unordered, cancel, in), func() gofuse.Status { return w.RawFileSystem.StatFs(cancel, in, out) })
 }
 
 func (w wrapper) GetXAttr(cancel <-chan struct{}, in *gofuse.InHeader, name string, dest []byte) (n uint32, status gofuse.Status) {
@@ -199,6 +206,8 @@ func (w wrapper) ReadDirPlus(cancel <-chan struct{}, in *gofuse.ReadIn, out *gof
 }
 
 func (w wrapper) ReleaseDir(in *gofuse.ReleaseIn) {
+	w.enter()
+	defer w.gate.Leave()
 	own := *in
 	w.deferred(closing, in.NodeId, func() { w.RawFileSystem.ReleaseDir(&own) })
 }

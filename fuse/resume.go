@@ -1,0 +1,80 @@
+package fuse
+
+import (
+	"context"
+	"encoding/gob"
+	"fmt"
+	"os"
+
+	gofuse "github.com/hanwen/go-fuse/v2/fuse"
+
+	"millrace/client"
+	"millrace/fuse/internal/kernel"
+	"millrace/internal/upgrade"
+)
+
+// inheritance is a suspended mount on its way into this process.
+type inheritance struct {
+	*Mount
+
+	files    []*os.File
+	commit   func() error
+	handover *client.Handover
+}
+
+// Resume has Run continue the mount that Suspend has left in those files, instead of mounting. It needs no
+// master, and a new client of ClientOf. Run calls commit before it changes anything; if it fails up to there,
+// the files are good for another process. Afterwards it owns them.
+func (m *Mount) Resume(files []*os.File, commit func() error) {
+	m.inheritance = &inheritance{Mount: m, files: files, commit: commit}
+}
+
+// KeepSession renews the session of a suspended mount by a new client, until ctx ends.
+func KeepSession(ctx context.Context, c *client.Client, files []*os.File) error {
+	h, err := c.Restore(gob.NewDecoder(upgrade.Reader(files[clientFile])), nil, nil)
+	if err == nil {
+		h.KeepAlive(ctx)
+	}
+	return err
+}
+
+func (i *inheritance) restore(_, life context.Context) (fs *fileSystem, err error) {
+	defer func() { // the old binary may understand it
+		if r := recover(); r != nil {
+			err = fmt.Errorf("the state of the old process is not understood: %v", r)
+		}
+	}()
+	var s state
+	if err := gob.NewDecoder(upgrade.Reader(i.files[stateFile])).Decode(&s); err != nil {
+		return nil, fmt.Errorf("read the state of the old process: %w", err)
+	}
+	t := s.Terms
+	i.cfg.Locks, i.cfg.NoOpen, i.cfg.AllowOther, i.cfg.NoExec = t.Locks, t.NoOpen, t.AllowOther, t.NoExec
+	fs = i.assemble(life, t)
+	c, _ := i.client.(sdk)
+	if i.handover, err = c.Restore(gob.NewDecoder(upgrade.Reader(i.files[clientFile])), i.files[ownFiles:], fs.locker); err != nil {
+		return nil, err
+	}
+	fs.restore(&s, carrier{i.handover})
+	return fs, nil
+}
+
+func (i *inheritance) attach(_ context.Context, raw gofuse.RawFileSystem, fs *fileSystem) (*gofuse.Server, error) {
+	t := &fs.terms
+	server, err := kernel.Attach(raw, i.files[deviceFile], &t.Init, &gofuse.MountOptions{
+		ExtraCapabilities: t.Capabilities, MaxWrite: t.MaxWrite, IgnoreSecurityLabels: !t.Look.ACLs, Logger: kernel.Logger(i.log),
+	})
+	if err == nil {
+		err = i.commit()
+	}
+	if err != nil {
+		return nil, err
+	}
+	upgrade.Files{"": i.files[:ownFiles]}.Close()
+	i.handover.Resume()
+	i.handover, i.files = nil, nil
+	if device := kernel.DeviceOf(server); device.IsConnected() { // else it was unmounted meanwhile
+		err = device.Resend()
+	}
+	return server, err
+}

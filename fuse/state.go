@@ -1,0 +1,89 @@
+package fuse
+
+import (
+	"time"
+
+	"millrace/client"
+	"millrace/fuse/internal/dispatch"
+	"millrace/fuse/internal/kernel"
+	"millrace/fuse/internal/locktable"
+	"millrace/fuse/internal/opendir"
+	"millrace/fuse/internal/openfile"
+	"millrace/fuse/internal/pathfs"
+	"millrace/fuse/internal/treefs"
+	"millrace/internal/attr"
+)
+
+// The files of a suspended mount, in their order. The client's descriptors follow them.
+const (
+	deviceFile = iota
+	clientFile // a client.Handover
+	stateFile  // a state
+	ownFiles
+)
+
+// StateFormat returns the format that Suspend writes. Resume reads it, and all before it.
+//
+// It is encoding/gob, which goes by the names of fields: testdata/state.txt lists those that must stay. The
+// number rises with a field that an older binary must not ignore.
+func StateFormat() int { return 1 }
+
+// state is all that a mount knows and the kernel relies on. It has no caches.
+type state struct {
+	Terms   terms
+	Paths   pathfs.Saved
+	Trees   treefs.Saved
+	Dirs    []opendir.Saved
+	Locks   []locktable.SavedFile
+	Retries []kernel.SavedRetry
+	Numbers []uint64
+	Links   map[uint64]attr.Origin
+}
+
+// save returns the state of a mount whose gate is shut, and was held from that time on.
+func (fs *fileSystem) save(c carrier, held time.Time) *state {
+	s := &state{
+		Terms: fs.terms, Paths: fs.paths.Save(c), Dirs: fs.Dirs.Save(), Locks: dispatch.SaveLocks(fs.State),
+		Retries: fs.Retries.Save(held), Numbers: fs.Numbers.Save(), Links: fs.Links.Save(),
+	}
+	if fs.trees != nil {
+		s.Trees = fs.trees.Save(c, held)
+	}
+	return s
+}
+
+func (fs *fileSystem) restore(s *state, c carrier) {
+	fs.inherited = true
+	if fs.paths.Restore(s.Paths, c); fs.trees != nil {
+		fs.trees.Restore(s.Trees, c)
+	}
+	for _, d := range s.Dirs {
+		if fs.trees != nil && fs.trees.Has(d.Node) {
+			fs.Dirs.Restore(d, fs.trees.Dir(d.Node))
+		} else {
+			fs.Dirs.Restore(d, fs.paths.Dir(d.Node))
+		}
+	}
+	dispatch.RestoreLocks(fs.State, s.Locks)
+	fs.Numbers.Restore(s.Numbers)
+	fs.Links.Restore(s.Links)
+	fs.Retries.Restore(s.Retries)
+}
+
+// carrier implements openfile.Carrier.
+type carrier struct{ *client.Handover }
+
+func (c carrier) AddFile(f openfile.File) int {
+	inner, _ := f.(innerFile)
+	if own, ok := inner.File.(sdkFile); ok {
+		return c.Handover.AddFile(own.File)
+	}
+	return 0
+}
+
+func (c carrier) File(number int) openfile.File {
+	if number == 0 {
+		return nil
+	}
+	return innerFile{sdkFile{c.Handover.File(number)}}
+}

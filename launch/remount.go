@@ -1,0 +1,176 @@
+package launch
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"log/slog"
+	"path/filepath"
+	"time"
+
+	"millrace/client"
+	"millrace/fuse"
+	"millrace/internal/daemon"
+	"millrace/internal/errs"
+	"millrace/internal/security"
+	"millrace/internal/session"
+	"millrace/internal/upgrade"
+)
+
+// How long a successor may take. That of a mount leaves the old binary time to renew the session.
+const mountSuccessorTimeout, upSuccessorTimeout = session.Lease / 2, 5 * startTimeout
+
+// BeginProcess returns Deps.Process for a program with that command line. The program calls its Revert before it exits.
+func BeginProcess(argv []string) (*upgrade.Process, error) { return upgrade.Begin(argv, readyFDEnv) }
+
+// Remount has the process of a mount continue with another binary. It returns the version of that, and for how long
+// programs have waited. options are mount options that must be in effect.
+func Remount(ctx context.Context, point, binary, options string) (version string, pause time.Duration, err error) {
+	defer func() { err = errs.Wrap(err, "remount", point) }()
+	place, ok := fuse.Lookup(point)
+	if !ok {
+		return "", 0, errs.Errorf(errs.NotFound, "no mount of Millrace is here")
+	}
+	if at, ok := fuse.Lookup(binary); ok && at.MountPoint == place.MountPoint {
+		return "", 0, errs.Errorf(errs.Invalid, "%s is on that mount", binary).WithHint("copy it to a local disk")
+	}
+	dir, err := fuse.DataDirOf(place.MountPoint)
+	if err != nil {
+		return "", 0, err
+	}
+	c, err := upgrade.Dial(dir, place.UID)
+	if err != nil {
+		return "", 0, err
+	}
+	defer c.Close()
+	o, err := c.Ask(ctx, upgrade.Request{Binary: binary, Options: options})
+	return o.Version, o.Pause, err
+}
+
+func checkFormat(written, readable int) error {
+	if written > readable {
+		return errs.Errorf(errs.Unsupported, "the mount's state has format %d, and this binary reads up to %d", written, readable).WithHint("unmount to go back to it")
+	}
+	return nil
+}
+
+// passCheck ends a process that was started as a check, and has found nothing else wrong.
+func passCheck(p *upgrade.Process) error {
+	if err := checkFormat(p.Checking(), fuse.StateFormat()); err != nil {
+		return err
+	}
+	return upgrade.PassCheck()
+}
+
+// withClient calls do with a client of its own.
+func (n *node) withClient(ctx context.Context, role security.Role, masters []string, do func(*client.Client) error) error {
+	quiet := slog.New(slog.DiscardHandler)
+	through, err := security.Open(n.settings.Security, role, quiet)
+	if err != nil {
+		return err
+	}
+	c, err := client.Dial(ctx, n.settings.ClientConfig(masters, n.deps.Version, through), quiet, nil)
+	if err != nil {
+		return err
+	}
+	return errors.Join(do(c), c.Close())
+}
+
+// remounts is the part of a mount's process that takes over from a predecessor, and gives way to a successor.
+type remounts struct {
+	*node
+
+	mount   *fuse.Mount
+	alone   bool
+	dir     string
+	resumed func(version string) upgrade.Outcome // nil without a predecessor
+}
+
+// prepare comes before the mount runs.
+func (r *remounts) prepare() (err error) {
+	if r.deps.Process == nil {
+		return nil
+	}
+	if files := r.resources.mount(); files != nil {
+		r.mount.Resume(files, func() (err error) {
+			r.resumed, err = r.deps.Process.Commit(mountFiles)
+			return err
+		})
+	}
+	r.dir, err = filepath.Abs(r.dir)
+	r.mount.Advertise(r.dir)
+	return err
+}
+
+// start comes when the mount is ready. signaled ends when the process is to stop.
+func (r *remounts) start(signaled context.Context) {
+	if r.deps.Process == nil {
+		return
+	}
+	l, err := upgrade.Listen(r.dir)
+	if r.resumed != nil {
+		if o := r.resumed(r.deps.Version); o.Error != "" {
+			r.log.ErrorContext(signaled, "the upgrade has failed", "error", o.Error, "pause", o.Pause)
+		} else {
+			r.log.InfoContext(signaled, "took the mount over", "version", o.Version, "pause", o.Pause)
+		}
+	}
+	if err != nil {
+		r.log.WarnContext(signaled, "millrace remount will not work for this mount", "error", err)
+		return
+	}
+	r.group.Start(signaled, "remount", func(ctx context.Context) error { return r.serve(ctx, signaled, l) })
+}
+
+func (r *remounts) serve(ctx, signaled context.Context, l *upgrade.Listener) error {
+	var s upgrade.State
+	var binary string
+	from := l.Serve(ctx, func(from *upgrade.Conn, request upgrade.Request) (err error) {
+		binary = request.Binary
+		if s, err = r.suspend(ctx, from, request); err != nil {
+			s.Files.Close()
+			r.log.WarnContext(ctx, "an upgrade was refused", "error", err)
+		}
+		return err
+	})
+	replace := func() error { return r.deps.Process.Exec(signaled, binary, s) }
+	switch {
+	case from == nil:
+		return nil
+	case binary == "":
+		return cmp.Or(r.deps.Process.Give(signaled, from, s, lockFiles, mountFiles), daemon.ErrDone)
+	case r.alone: // nothing else has to stop in order
+		return replace()
+	default:
+		r.replace.Store(&replace)
+		return daemon.ErrDone
+	}
+}
+
+// suspend returns the state for the successor that a request names, if that can take over.
+func (r *remounts) suspend(ctx context.Context, from *upgrade.Conn, request upgrade.Request) (s upgrade.State, err error) {
+	s = upgrade.State{Notes: r.resources.notes, Timeout: upSuccessorTimeout}
+	if r.alone {
+		s.Timeout = mountSuccessorTimeout
+	}
+	switch err = r.mount.CheckOptions(request.Options); {
+	case err != nil:
+	case request.Binary != "":
+		err = r.deps.Process.Check(ctx, request.Binary, fuse.StateFormat())
+	case r.alone:
+		err = checkFormat(fuse.StateFormat(), request.Format)
+	default:
+		err = errs.Errorf(errs.Unsupported, "the mount is a part of `millrace up`")
+	}
+	if err != nil {
+		return s, err
+	}
+	if s.Files, err = upgrade.Prepare(from); err != nil {
+		return s, err
+	}
+	if err := r.resources.copyTo(s.Files); err != nil {
+		return s, err
+	}
+	s.Files[mountFiles], s.Paused, err = r.mount.Suspend(ctx)
+	return s, err
+}

@@ -1,0 +1,73 @@
+package launch
+
+import (
+	"context"
+	"maps"
+	"net"
+	"os"
+	"syscall"
+
+	"millrace/internal/daemon"
+	"millrace/internal/errs"
+	"millrace/internal/upgrade"
+)
+
+// The names in upgrade.State, beside those of listeners.
+const (
+	lockFiles          = "lock"
+	mountFiles         = "mount"
+	madeMountPointNote = "made_mount_point"
+)
+
+// resources opens what a process keeps through upgrades: the lock of its data directory, and its TCP listeners.
+// So ports that the system chose stay the same, and connections wait instead of being refused.
+type resources struct {
+	process *upgrade.Process
+	open    map[string]syscall.Conn
+	notes   map[string]string
+}
+
+func newResources(p *upgrade.Process) *resources {
+	r := &resources{process: p, open: map[string]syscall.Conn{}, notes: map[string]string{}}
+	maps.Copy(r.notes, p.Inherited().Notes)
+	return r
+}
+
+// mount returns the files of the suspended mount that this process has yet to resume, if any.
+func (r *resources) mount() []*os.File { return r.process.Inherited().Files[mountFiles] }
+
+func (r *resources) listen(ctx context.Context, name string, e daemon.Endpoint) (l net.Listener, err error) {
+	name += " " + e.Address
+	if inherited := r.process.Inherited().Files[name]; inherited != nil {
+		l, err = net.FileListener(inherited[0])
+	} else {
+		l, err = daemon.Listen(ctx, e)
+	}
+	if socket, ok := l.(*net.TCPListener); ok {
+		r.open[name] = socket
+	}
+	return l, err
+}
+
+func (r *resources) lock(dir, setting string) (l *daemon.Lock, err error) {
+	var f *os.File
+	if inherited := r.process.Inherited().Files[lockFiles]; inherited == nil {
+		l, err = daemon.LockDir(dir, setting)
+	} else if f, err = upgrade.Dup(inherited[0]); err == nil {
+		l, err = daemon.LockFileOf(dir, setting, f)
+	}
+	r.open[lockFiles] = l
+	return l, err
+}
+
+// copyTo adds a copy of each.
+func (r *resources) copyTo(files upgrade.Files) error {
+	for name, c := range r.open {
+		f, err := upgrade.Dup(c)
+		if err != nil {
+			return errs.Wrap(err, "pass on", name)
+		}
+		files[name] = []*os.File{f}
+	}
+	return nil
+}
