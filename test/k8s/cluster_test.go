@@ -59,6 +59,9 @@ func TestCluster(t *testing.T) {
 	o.wantReading("reader", "direct")
 	o.writeCheckpoint()
 
+	o.upgradeMounter()
+	o.wantReading("reader", "direct")
+
 	o.step("One pod is killed, and the node is drained of the other")
 	o.run("kubectl delete pod direct --force --grace-period 0", "kubectl drain node-1 --force --pod-selector app=reader")
 	o.wantNothingLeft()
@@ -88,6 +91,21 @@ func TestCluster(t *testing.T) {
 	o.writeCheckpoint()
 	o.run("kubectl delete pod direct", millrace+"status")
 	o.wantNothingLeft()
+}
+
+// upgradeMounter does so twice, under a program whose descriptor and working directory a restarted mount would lose.
+func (o *operator) upgradeMounter() {
+	o.step("The mounter is upgraded under the readers")
+	o.run(`kubectl exec direct -- sh -c 'f=$(ls */* | head -n 1); cd /data; exec 3<$f; ` +
+		`(until [ -e /dev/shm/go ]; do sleep 1; done; cmp - $f <&3 && touch /dev/shm/ok) >/dev/null 2>&1 &'`)
+	for _, memory := range []string{"200Mi", "201Mi"} {
+		old := o.ask(kube + "get pod -o name" + component + "mounter")
+		o.run("helm -n millrace upgrade millrace etc/helm --reuse-values --wait=legacy --set node.liveUpgrade=true"+
+			" --set node.mounterResources.requests.cpu=10m --set node.mounterResources.requests.memory="+memory,
+			kube+"wait --for delete --timeout 3m "+old, kube+"logs daemonset/millrace-mounter | grep 'took the mount over'")
+	}
+	o.run("kubectl exec direct -- touch /dev/shm/go")
+	o.until("kubectl exec direct -- test -e /dev/shm/ok")
 }
 
 func (o *operator) writeCheckpoint() {

@@ -1,0 +1,44 @@
+package fuse
+
+import (
+	"fmt"
+	"os"
+	"reflect"
+	"slices"
+	"strings"
+	"testing"
+
+	"millrace/client"
+)
+
+// describe returns what encoding/gob goes by. Types of the released API and of the kernel do not change.
+func describe(t reflect.Type, indent string) string {
+	switch kind := t.Kind(); {
+	case kind == reflect.Pointer:
+		return describe(t.Elem(), indent)
+	case kind == reflect.Slice:
+		return "[]" + describe(t.Elem(), indent)
+	case kind == reflect.Map:
+		return "map[" + describe(t.Key(), indent) + "]" + describe(t.Elem(), indent)
+	case kind != reflect.Struct:
+		return kind.String()
+	case slices.Contains([]string{"time.Time", "client.Entry", "client.WriteOptions", "attr.Attr", "fuse.InitIn"}, t.String()):
+		return t.String()
+	}
+	lines := []string{"struct"}
+	for f := range t.Fields() {
+		if f.IsExported() {
+			lines = append(lines, indent+f.Name+" "+describe(f.Type, indent+"\t"))
+		}
+	}
+	return strings.Join(lines, "\n")
+}
+
+// A field that is renamed would be lost silently in an upgrade.
+func TestStateKeepsItsFields(t *testing.T) {
+	ofClient, _ := reflect.TypeFor[client.Handover]().FieldByName("state")
+	got := fmt.Sprintf("format %d\nmount %s\nclient %s\n", StateFormat(), describe(reflect.TypeFor[state](), "\t"), describe(ofClient.Type, "\t"))
+	if want, err := os.ReadFile("testdata/state.txt"); string(want) != got {
+		t.Errorf("testdata/state.txt may only get new lines, and has to be (%v):\n%s", err, got)
+	}
+}
