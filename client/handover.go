@@ -4,13 +4,17 @@ import (
 	"cmp"
 	"context"
 	"encoding/gob"
+	"errors"
+	"iter"
 	"os"
+	"slices"
 	"sync/atomic"
 
 	"google.golang.org/grpc"
 
 	"millrace/api"
 	"millrace/client/internal/shortcircuit"
+	"millrace/internal/gobseq"
 	"millrace/internal/session"
 	"millrace/internal/wait"
 )
@@ -27,6 +31,7 @@ type Handover struct {
 
 	c     *Client
 	state clientState
+	saved []writerState
 
 	numbers   map[any]int     // of what was added
 	writers   map[int]*Writer // that were restored
@@ -39,7 +44,7 @@ type clientState struct {
 	LockGroup uint64
 	Recording bool
 	Files     []fileState
-	Writers   []writerState
+	Writers   iter.Seq[writerState] // gob skips it, and it follows the rest
 }
 
 type fileState struct {
@@ -88,20 +93,24 @@ func (h *Handover) AddFile(f *File) int {
 // AddWriter returns the number of a writer, which is the same each time.
 func (h *Handover) AddWriter(w *Writer) int {
 	if w != nil && h.numbers[w] == 0 {
-		h.state.Writers = append(h.state.Writers, w.save())
-		h.numbers[w] = len(h.state.Writers)
+		h.saved = append(h.saved, w.save())
+		h.numbers[w] = len(h.saved)
 	}
 	return h.numbers[w]
 }
 
 // Encode writes all but the Descriptors.
-func (h *Handover) Encode(to *gob.Encoder) error { return to.Encode(&h.state) }
+func (h *Handover) Encode(to *gob.Encoder) error {
+	return errors.Join(to.Encode(&h.state), gobseq.Write(to, slices.Values(h.saved), 1))
+}
 
 // Restore reads a Handover into a client that has not been used, and into its Locker, which may be nil.
 func (c *Client) Restore(from *gob.Decoder, descriptors []*os.File, k *Locker) (*Handover, error) {
 	c.suspended.Store(true)
 	h := &Handover{Descriptors: descriptors, c: c, writers: make(map[int]*Writer), inherited: make([]shortcircuit.Inherited, len(descriptors))}
-	if err := from.Decode(&h.state); err != nil {
+	err := from.Decode(&h.state)
+	gobseq.Read(from, &h.state.Writers, &err)
+	if h.saved = slices.Collect(h.state.Writers); err != nil {
 		return nil, err
 	}
 	c.trees.session.Continue(h.state.Session)
@@ -125,7 +134,7 @@ func (h *Handover) File(number int) *File {
 // and awaited as in Trees.Empty.
 func (h *Handover) Writer(ctx context.Context, number int, awaited func()) *Writer {
 	if number != 0 && h.writers[number] == nil {
-		h.writers[number] = h.state.Writers[number-1].restore(ctx, h.c, awaited)
+		h.writers[number] = h.saved[number-1].restore(ctx, h.c, awaited)
 	}
 	return h.writers[number]
 }

@@ -2,6 +2,7 @@ package client
 
 import (
 	"context"
+	"time"
 
 	"millrace/api"
 	"millrace/block"
@@ -32,12 +33,14 @@ type writerState struct {
 	Draft          *draftState
 }
 
-// draftState is a failover and its current attempt, with no commit under way.
+// draftState is a failover and its current attempt.
 type draftState struct {
 	ID, Path, Slot                            string
 	Sequence, Attempt, Attempts, Taken, Saved uint64
 	Worker                                    *block.WorkerID
 	Bound, MayHave, Recording, InTree, Gone   bool
+	CommitAt                                  time.Time
+	CommitSent, Committed                     bool
 	Broken                                    errs.Flat
 	Journal                                   []writebuf.Change
 }
@@ -140,7 +143,7 @@ func (f *failover) save() *draftState {
 		ID: d.id, Path: d.path, Slot: f.slot.id, Sequence: f.slot.sequence, Attempt: d.attempt, Worker: d.worker.Load(),
 		Attempts: f.attempts, Taken: f.taken, Saved: f.saved, Bound: f.bound, MayHave: f.mayHave, Recording: f.recording,
 		InTree: f.inTree, Gone: f.gone,
-		Broken: errs.Flatten(f.broken), Journal: f.journal.Changes(),
+		Broken: errs.Flatten(f.broken), Journal: f.journal.Changes(), CommitAt: f.commitAt, CommitSent: d.commitSent, Committed: f.committed,
 	}
 }
 
@@ -148,12 +151,12 @@ func (s *draftState) restore(w *Writer) {
 	f := &failover{
 		c: w.c, slot: slot{s.Slot, s.Sequence}, journal: w.c.writers.journals.NewJournal(w.user), broken: s.Broken.Err(),
 		attempts: s.Attempts, taken: s.Taken, saved: s.Saved, bound: s.Bound, mayHave: s.MayHave, recording: s.Recording,
-		inTree: s.InTree, gone: s.Gone,
+		inTree: s.InTree, gone: s.Gone, commitAt: s.CommitAt, committed: s.Committed,
 	}
 	for _, c := range s.Journal {
 		f.journal.Add(c, nil)
 	}
-	d := &draft{c: w.c, id: s.ID, mount: w.mount, path: s.Path, outgrown: &w.outgrown, slot: f.slot, attempt: s.Attempt}
+	d := &draft{c: w.c, id: s.ID, mount: w.mount, path: s.Path, outgrown: &w.outgrown, slot: f.slot, attempt: s.Attempt, commitSent: s.CommitSent}
 	d.worker.Store(s.Worker)
 	f.current.Store(d)
 	w.draft.Store(f)

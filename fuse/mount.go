@@ -146,6 +146,7 @@ type running struct {
 
 	ending    sync.Mutex // held by Suspend, and for good by the end
 	suspended bool
+	lost      error // why Suspend has ended it
 }
 
 func (m *Mount) build(ctx, life context.Context) (*fileSystem, error) {
@@ -190,7 +191,7 @@ func (m *Mount) awaitEnd(ctx context.Context, r *running) error {
 	<-r.served
 	r.fs.end(ctx)
 	m.log.LogAttrs(ctx, slog.LevelInfo, "unmounted", slog.String("mount_point", point))
-	return nil
+	return r.lost
 }
 
 // mounted returns the mount's line of the mount table, zero if it is gone.

@@ -3,6 +3,8 @@ package fuse
 import (
 	"errors"
 	"reflect"
+	"slices"
+	"strings"
 
 	gofuse "github.com/hanwen/go-fuse/v2/fuse"
 	"golang.org/x/sys/unix"
@@ -48,6 +50,9 @@ func DataDirOf(mountPoint string) (string, error) {
 // CheckOptions fails if mount options would change a mount that is Ready.
 func (m *Mount) CheckOptions(options string) error {
 	now := m.cfg
+	if now.Write != WriteOff { // mount(8) says rw when nobody said anything
+		options = strings.Join(slices.DeleteFunc(strings.Split(options, ","), func(o string) bool { return o == "rw" }), ",")
+	}
 	if now.Write = WriteOff; m.running.fs.Look.Writes {
 		now.Write = WriteOn
 	}

@@ -45,7 +45,7 @@ func (i *inheritance) restore(_, life context.Context) (fs *fileSystem, err erro
 		}
 	}()
 	var s state
-	if err := gob.NewDecoder(upgrade.Reader(i.files[stateFile])).Decode(&s); err != nil {
+	if s.decode(gob.NewDecoder(upgrade.Reader(i.files[stateFile])), &err); err != nil {
 		return nil, fmt.Errorf("read the state of the old process: %w", err)
 	}
 	t := s.Terms
@@ -56,7 +56,7 @@ func (i *inheritance) restore(_, life context.Context) (fs *fileSystem, err erro
 		return nil, err
 	}
 	fs.restore(&s, carrier{i.handover})
-	return fs, nil
+	return fs, err
 }
 
 func (i *inheritance) attach(_ context.Context, raw gofuse.RawFileSystem, fs *fileSystem) (*gofuse.Server, error) {

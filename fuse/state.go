@@ -1,6 +1,8 @@
 package fuse
 
 import (
+	"encoding/gob"
+	"errors"
 	"time"
 
 	"millrace/client"
@@ -12,6 +14,7 @@ import (
 	"millrace/fuse/internal/pathfs"
 	"millrace/fuse/internal/treefs"
 	"millrace/internal/attr"
+	"millrace/internal/gobseq"
 )
 
 // The files of a suspended mount, in their order. The client's descriptors follow them.
@@ -38,6 +41,19 @@ type state struct {
 	Retries []kernel.SavedRetry
 	Numbers []uint64
 	Links   map[uint64]attr.Origin
+}
+
+// encode writes the nodes behind the rest: gob skips them there, since they are functions.
+func (s *state) encode(to *gob.Encoder) error {
+	const nodesAtOnce = 512
+	return errors.Join(to.Encode(s), gobseq.Write(to, s.Paths.Nodes, nodesAtOnce), gobseq.Write(to, s.Trees.Nodes, nodesAtOnce))
+}
+
+// decode leaves the nodes to be read by restore, which may set failed too.
+func (s *state) decode(from *gob.Decoder, failed *error) {
+	*failed = from.Decode(s)
+	gobseq.Read(from, &s.Paths.Nodes, failed)
+	gobseq.Read(from, &s.Trees.Nodes, failed)
 }
 
 // save returns the state of a mount whose gate is shut, and was held from that time on.

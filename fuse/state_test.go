@@ -18,6 +18,8 @@ func describe(t reflect.Type, indent string) string {
 		return describe(t.Elem(), indent)
 	case kind == reflect.Slice:
 		return "[]" + describe(t.Elem(), indent)
+	case kind == reflect.Func:
+		return "sequence of " + describe(t.In(0).In(0), indent)
 	case kind == reflect.Map:
 		return "map[" + describe(t.Key(), indent) + "]" + describe(t.Elem(), indent)
 	case kind != reflect.Struct:
@@ -27,7 +29,9 @@ func describe(t reflect.Type, indent string) string {
 	}
 	lines := []string{"struct"}
 	for f := range t.Fields() {
-		if f.IsExported() {
+		if f.Type == reflect.SliceOf(t) {
+			lines = append(lines, indent+f.Name+" []itself")
+		} else if f.IsExported() {
 			lines = append(lines, indent+f.Name+" "+describe(f.Type, indent+"\t"))
 		}
 	}

@@ -23,6 +23,8 @@ const (
 	firstHold, lastHold = 25 * time.Millisecond, 8 * time.Second
 	// prepareTimeout bounds the preparation before the first hold, and prepareInHold is what a hold adds for it.
 	prepareTimeout, prepareInHold = 30 * time.Second, 300 * time.Millisecond
+	// saveTimeout bounds the wait for savepoints, which holds up their writers.
+	saveTimeout = 500 * time.Millisecond
 )
 
 // Suspend stops a mount that is Ready between requests, and closes its client, which must be of ClientOf. It returns
@@ -50,7 +52,9 @@ func (m *Mount) Suspend(ctx context.Context) (files []*os.File, since time.Time,
 		since, err = r.fs.drain(ctx, c.Client)
 	}
 	if err == nil {
-		files, err = r.save(c.Client, files, since)
+		if files, err = r.save(c.Client, files, since); err != nil {
+			r.lost = errors.Join(err, detach(ctx, r.fs.terms.Point))
+		}
 	}
 	if err != nil {
 		upgrade.Files{"": files}.Close()
@@ -75,6 +79,7 @@ func (fs *fileSystem) drain(ctx context.Context, c *client.Client) (since time.T
 		if cancel(); err == nil {
 			return since, nil
 		}
+		fs.Retries.Restore(fs.Retries.Save(since)) // the hold does not count against them
 		if fs.Req.Gate.Open(); 2*limit > lastHold || wait.For(ctx, limit) != nil {
 			return since, err
 		}
@@ -89,7 +94,7 @@ func (fs *fileSystem) prepareHandover(ctx context.Context, c *client.Client, tim
 	defer cancel()
 	done := make(chan error, 1)
 	fs.Req.FollowUp(func() {
-		saving, cancel := context.WithTimeout(ctx, timeout/2)
+		saving, cancel := context.WithTimeout(ctx, min(timeout/2, saveTimeout))
 		defer cancel()
 		done <- cmp.Or(c.PrepareHandover(saving), fs.Dirs.PrepareHandover(ctx))
 	})
@@ -111,6 +116,6 @@ func (r *running) save(c *client.Client, files []*os.File, held time.Time) ([]*o
 		return files, err
 	}
 	h := c.Suspend(r.fs.locker)
-	s := r.fs.save(carrier{h}, held)
-	return append(files, h.Descriptors...), errors.Join(gob.NewEncoder(files[stateFile]).Encode(s), h.Encode(gob.NewEncoder(files[clientFile])))
+	err := errors.Join(r.fs.save(carrier{h}, held).encode(gob.NewEncoder(files[stateFile])), h.Encode(gob.NewEncoder(files[clientFile])))
+	return append(files, h.Descriptors...), err
 }

@@ -4,7 +4,10 @@ import (
 	"context"
 	"errors"
 	"net"
+	"os"
 	"time"
+
+	"golang.org/x/sys/unix"
 
 	"millrace/csi/mounter"
 	"millrace/internal/child"
@@ -18,6 +21,9 @@ import (
 
 // successorGrace is for how long a mounter that has retired leaves the lock to its successor.
 const successorGrace = 5 * time.Second
+
+// handBackTimeout is for how long a mounter that stops waits for another to take its volumes.
+const handBackTimeout = 45 * time.Second
 
 // startInCharge has m serve its socket whenever no successor does. A retired one stays, and stays ready: Kubernetes
 // would else restart it or delete it, with the mounts that it still has.
@@ -46,6 +52,7 @@ func (n *node) startInCharge(ctx context.Context, p MounterPlan, m *mounter.Moun
 	n.addresses.Set(csiRole, "the mounter", p.Socket)
 	n.group.Start(ctx, "the mounter", func(ctx context.Context) error {
 		defer m.Stop()
+		defer announceMounter(context.WithoutCancel(ctx), p.DataDir, m)()
 		for {
 			err := m.Serve(ctx, n.settings.Security.Restrict(l))
 			if _, _ = l.Close(), lock.Close(); !errors.Is(err, mounter.ErrRetired) {
@@ -62,6 +69,24 @@ func (n *node) startInCharge(ctx context.Context, p MounterPlan, m *mounter.Moun
 		}
 	})
 	return nil
+}
+
+// announceMounter tells other mounters of this one, by a shared lock of the directory. leave ends that, and waits
+// while one of them could take over: the rollback of a rollout deletes a pod that has some volumes already.
+func announceMounter(ctx context.Context, dataDir string, m *mounter.Mounter) (leave func()) {
+	dir, _ := os.Open(dataDir) // without it nobody waits
+	lock := func(how int) error { return unix.Flock(int(dir.Fd()), how) }
+	_ = lock(unix.LOCK_SH)
+	return func() {
+		defer dir.Close()
+		ctx, cancel := context.WithTimeout(ctx, handBackTimeout)
+		defer cancel()
+		for _ = lock(unix.LOCK_UN); m.HasProcesses() && errors.Is(lock(unix.LOCK_EX|unix.LOCK_NB), unix.EWOULDBLOCK); {
+			if wait.For(ctx, pollInterval) != nil {
+				return
+			}
+		}
+	}
 }
 
 // ifServed returns a mounter.Mounter.TakeOver.

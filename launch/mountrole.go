@@ -64,7 +64,7 @@ func (n *node) startMount(ctx context.Context, spec mountSpec) error {
 		return errors.Join(err, c.Close())
 	}
 	m.TraceTo(tracer)
-	upgrades := &remounts{node: n, mount: m, alone: spec.alone, dir: spec.dataDir}
+	upgrades := &remounts{node: n, mount: m, mountSpec: spec}
 	if err := upgrades.prepare(); err != nil {
 		return errors.Join(err, c.Close())
 	}
@@ -138,7 +138,7 @@ func RunMount(ctx context.Context, s *Settings, d Deps, p MountPlan) error {
 		if err := n.findRoot(ctx, p.Root); err != nil {
 			return err
 		} else if checks {
-			return passCheck(d.Process)
+			return n.passCheck(p.DataDir)
 		}
 		if err := d.Process.Take(ctx, p.DataDir, fuse.StateFormat()); err != nil {
 			return errs.Wrap(err, "take over", p.Point)
@@ -164,10 +164,13 @@ func RunMount(ctx context.Context, s *Settings, d Deps, p MountPlan) error {
 	return n.finish(ctx)
 }
 
-// findRoot fails if a successor with these settings could not serve a mount.
+// findRoot fails if a successor with these settings could not ask the masters about it.
 func (n *node) findRoot(ctx context.Context, root string) error {
 	return n.withClient(ctx, security.Client, n.settings.Cluster.Masters, func(c *client.Client) error {
 		_, err := c.Stat(ctx, root, client.StatOptions{})
+		if errors.Is(err, errs.NotFound) {
+			return nil
+		}
 		return err
 	})
 }

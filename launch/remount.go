@@ -5,13 +5,16 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"os"
 	"path/filepath"
+	"sync"
 	"time"
 
 	"millrace/client"
 	"millrace/fuse"
 	"millrace/internal/daemon"
 	"millrace/internal/errs"
+	"millrace/internal/nspath"
 	"millrace/internal/security"
 	"millrace/internal/session"
 	"millrace/internal/upgrade"
@@ -21,7 +24,9 @@ import (
 const mountSuccessorTimeout, upSuccessorTimeout = session.Lease / 2, 5 * startTimeout
 
 // BeginProcess returns Deps.Process for a program with that command line. The program calls its Revert before it exits.
-func BeginProcess(argv []string) (*upgrade.Process, error) { return upgrade.Begin(argv, readyFDEnv) }
+func BeginProcess(ctx context.Context, argv []string) (*upgrade.Process, error) {
+	return upgrade.Begin(ctx, argv, readyFDEnv)
+}
 
 // Remount has the process of a mount continue with another binary. It returns the version of that, and for how long
 // programs have waited. options are mount options that must be in effect.
@@ -54,12 +59,36 @@ func checkFormat(written, readable int) error {
 	return nil
 }
 
-// passCheck ends a process that was started as a check, and has found nothing else wrong.
-func passCheck(p *upgrade.Process) error {
-	if err := checkFormat(p.Checking(), fuse.StateFormat()); err != nil {
+// passCheck ends a process that was started as a check. It looks for what would fail the old binary too.
+func (n *node) passCheck(dataDir string, roles ...security.Role) error {
+	err := checkFormat(n.deps.Process.Checking(), fuse.StateFormat())
+	if daemon.Running(dataDir) == nil {
+		err = errs.Errorf(errs.Invalid, "the data directory has changed to %s", dataDir)
+	}
+	for _, role := range roles {
+		_, failed := security.Open(n.settings.Security, role, slog.New(slog.DiscardHandler))
+		err = cmp.Or(err, failed)
+	}
+	if err != nil {
 		return err
 	}
 	return upgrade.PassCheck()
+}
+
+// keepSession keeps the locks and open files of a suspended mount, if any, until stop is called: the roles
+// of `up` may take long to stop and to start.
+func (n *node) keepSession(ctx context.Context, masters []string, files []*os.File) (stop func()) {
+	ctx, cancel := context.WithCancel(ctx)
+	var keeping sync.WaitGroup
+	if files != nil {
+		keeping.Go(func() { // after a failure, the mount's own start says why
+			_ = n.withClient(ctx, security.Admin, masters, func(cl *client.Client) error { return fuse.KeepSession(ctx, cl, files) })
+		})
+	}
+	return func() {
+		cancel()
+		keeping.Wait()
+	}
 }
 
 // withClient calls do with a client of its own.
@@ -79,10 +108,9 @@ func (n *node) withClient(ctx context.Context, role security.Role, masters []str
 // remounts is the part of a mount's process that takes over from a predecessor, and gives way to a successor.
 type remounts struct {
 	*node
+	mountSpec
 
 	mount   *fuse.Mount
-	alone   bool
-	dir     string
 	resumed func(version string) upgrade.Outcome // nil without a predecessor
 }
 
@@ -97,8 +125,8 @@ func (r *remounts) prepare() (err error) {
 			return err
 		})
 	}
-	r.dir, err = filepath.Abs(r.dir)
-	r.mount.Advertise(r.dir)
+	r.dataDir, err = filepath.Abs(r.dataDir)
+	r.mount.Advertise(r.dataDir)
 	return err
 }
 
@@ -107,7 +135,7 @@ func (r *remounts) start(signaled context.Context) {
 	if r.deps.Process == nil {
 		return
 	}
-	l, err := upgrade.Listen(r.dir)
+	l, err := upgrade.Listen(r.dataDir)
 	if r.resumed != nil {
 		if o := r.resumed(r.deps.Version); o.Error != "" {
 			r.log.ErrorContext(signaled, "the upgrade has failed", "error", o.Error, "pause", o.Pause)
@@ -142,7 +170,11 @@ func (r *remounts) serve(ctx, signaled context.Context, l *upgrade.Listener) err
 	case r.alone: // nothing else has to stop in order
 		return replace()
 	default:
-		r.replace.Store(&replace)
+		stop := r.keepSession(context.WithoutCancel(ctx), r.masters, s.Files[mountFiles])
+		r.replace.Store(new(func() error {
+			stop()
+			return replace()
+		}))
 		return daemon.ErrDone
 	}
 }
@@ -155,6 +187,8 @@ func (r *remounts) suspend(ctx context.Context, from *upgrade.Conn, request upgr
 	}
 	switch err = r.mount.CheckOptions(request.Options); {
 	case err != nil:
+	case nspath.Within(cmp.Or(r.deps.Environ.Get("PWD"), "/"), r.point): // os.Getwd would wait for the suspended mount
+		err = errs.Errorf(errs.Unsupported, "its process was started in the mount point").WithHint("unmount it, and mount it from another directory")
 	case request.Binary != "":
 		err = r.deps.Process.Check(ctx, request.Binary, fuse.StateFormat())
 	case r.alone:

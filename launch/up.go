@@ -8,7 +8,6 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
-	"sync"
 	"time"
 
 	"millrace/client"
@@ -72,7 +71,7 @@ func Up(ctx context.Context, s *Settings, d Deps, wanted Plan, ready func(Runnin
 		return err
 	}
 	if d.Process.Checking() != 0 {
-		return passCheck(d.Process)
+		return n.passCheck(wanted.DataDir, security.Master, security.Worker, security.Admin)
 	}
 	c.rollback = up.NewRollback(wanted.DataDir)
 	if err := c.start(ctx, ready); err != nil {
@@ -218,7 +217,7 @@ func (c *localCluster) startInProcess(ctx context.Context) error {
 	if err := c.waitReady(ctx, "master", m.Ready); err != nil {
 		return err
 	}
-	defer c.keepSession(ctx)()
+	defer c.keepSession(ctx, c.masters, c.resources.mount())()
 	w, err := c.startWorker(ctx, wl, c.memory, c.masters)
 	if err != nil {
 		return err
@@ -227,21 +226,6 @@ func (c *localCluster) startInProcess(ctx context.Context) error {
 		return err
 	}
 	return c.bind(ctx, w.Refresh)
-}
-
-// keepSession keeps the locks and open files of a suspended mount until stop is called: workers may take long to start.
-func (c *localCluster) keepSession(ctx context.Context) (stop func()) {
-	ctx, cancel := context.WithCancel(ctx)
-	var keeping sync.WaitGroup
-	if files := c.resources.mount(); files != nil {
-		keeping.Go(func() { // after a failure, the mount's own start says why
-			_ = c.withClient(ctx, security.Admin, c.masters, func(cl *client.Client) error { return fuse.KeepSession(ctx, cl, files) })
-		})
-	}
-	return func() {
-		cancel()
-		keeping.Wait()
-	}
 }
 
 // listenClients opens the listeners of the mount and the gateway. They are the last ones, so

@@ -51,11 +51,11 @@ func (l Limits) environ(own Environ, memoryTier size.Bytes) []string {
 
 // cgroups returns where to create the instances' cgroups. If it is nil, only the Go runtime
 // enforces the limits.
-func (l Limits) cgroups(ctx context.Context, log *slog.Logger) *daemon.Cgroups {
+func (l Limits) cgroups(ctx context.Context, log *slog.Logger, again bool) *daemon.Cgroups {
 	if l == (Limits{}) {
 		return nil
 	}
-	groups, err := daemon.OwnCgroups()
+	groups, err := daemon.OwnCgroups(again)
 	if err != nil {
 		log.InfoContext(ctx, "cgroups are unavailable: only GOMEMLIMIT and GOMAXPROCS limit the instances", "reason", err)
 		return nil
@@ -81,8 +81,8 @@ func (c *localCluster) startInstances(ctx context.Context) error {
 	if err := c.listenClients(ctx); err != nil {
 		return err
 	}
-	defer c.keepSession(ctx)()
-	cgroups, logs := c.wanted.Limits.cgroups(ctx, c.log), &supervisor.Output{W: c.deps.Output}
+	defer c.keepSession(ctx, c.masters, c.resources.mount())()
+	cgroups, logs := c.wanted.Limits.cgroups(ctx, c.log, c.resumes), &supervisor.Output{W: c.deps.Output}
 	for _, role := range []string{roleMaster, roleWorker} {
 		if err := c.supervise(ctx, layout.Of(role), cgroups, logs); err != nil {
 			return err

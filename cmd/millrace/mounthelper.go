@@ -121,20 +121,28 @@ func (c *helperCall) remountArgs() []string {
 		name, _, _ := strings.Cut(o, "=")
 		return slices.Contains([]string{"remount", "user_id", "group_id", "max_read"}, name)
 	})
-	flags := c.flags("")
-	if i := slices.Index(flags, "-o"); i >= 0 {
-		return append([]string{"remount"}, flags[i:]...)
+	_, options := c.sortOptions("")
+	if slices.Contains(c.options, "rw") {
+		options = append(options, "rw")
 	}
-	return []string{"remount", "--", c.places[1]}
+	return []string{"remount", "-o", strings.Join(options, ","), "--", c.places[1]}
 }
 
 // flags translates the options and the mount point.
 func (c *helperCall) flags(home string) []string {
+	out, passed := c.sortOptions(home)
+	if len(passed) > 0 {
+		out = append(out, "-o", strings.Join(passed, ","))
+	}
+	return append(out, "--", c.places[1])
+}
+
+// sortOptions returns the flags that some options become, and the options that stay.
+func (c *helperCall) sortOptions(home string) (out, passed []string) {
 	http, dataDir := "127.0.0.1:0", "" // any port: a host has many mounts
 	if home == "" {
 		dataDir = systemDataDir
 	}
-	var out, passed []string
 	for _, o := range c.options {
 		name, value, _ := strings.Cut(o, "=")
 		switch name {
@@ -155,11 +163,7 @@ func (c *helperCall) flags(home string) []string {
 	if dataDir != "" {
 		out = append(out, "--data-dir", dataDir)
 	}
-	out = append(out, "--http-listen", http)
-	if len(passed) > 0 {
-		out = append(out, "-o", strings.Join(passed, ","))
-	}
-	return append(out, "--", c.places[1])
+	return append(out, "--http-listen", http), passed
 }
 
 // ignoredOption reports whether an option of mount(8) changes nothing here:

@@ -24,11 +24,17 @@ const (
 // run is the whole program: it runs the command that args name and returns the
 // exit status. Data goes to stdout, everything else to stderr.
 func run(ctx context.Context, args []string, stdin io.Reader, stdout, stderr io.Writer) int {
-	process, err := launch.BeginProcess(os.Args)
+	process, err := launch.BeginProcess(ctx, os.Args)
 	if err != nil {
 		_, _ = fmt.Fprintln(stderr, "millrace:", err)
 		return exitFailed
 	}
+	defer func() {
+		if r := recover(); r != nil {
+			_ = process.Revert(ctx, fmt.Errorf("panic: %v", r)) // it returns unless this is the start of an upgrade
+			panic(r)
+		}
+	}()
 	a := &app{printer: &printer{stdout: stdout, stderr: stderr}, environ: os.Environ(), args: args, process: process}
 	root := newRootCommand(a) //nolint:contextcheck // cobra carries it
 	root.SetArgs(args)

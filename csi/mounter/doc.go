@@ -9,7 +9,7 @@
 // instead of failing; connection.go and standin.go say how.
 //
 // In an upgrade two mounters overlap. The old one retires, and the new one's processes take over the
-// connections of its mounts, one by one (successor.go).
+// connections of its mounts (successor.go).
 //
 // Invariants:
 //   - A dead mount stays below its successor until the volume is unpublished, because

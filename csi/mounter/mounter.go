@@ -30,7 +30,7 @@ type Starter func(ctx context.Context, v Volume, point, dataDir string) (*child.
 // Mounter keeps the volumes of a node mounted.
 type Mounter struct {
 	// TakeOver starts the successor of the process that serves a volume for another mounter. It returns
-	// ErrNoPredecessor if there is none. It may be nil, and is set before Serve.
+	// ErrNoPredecessor if there is none. If it is set, the caller of Serve has to Stop the processes.
 	TakeOver Starter
 
 	dir      string // has a directory for each volume
@@ -43,8 +43,9 @@ type Mounter struct {
 	busy sync.Map // the targets that a call is working on
 	kept sync.Map // *mount by target
 
-	restored atomic.Bool
-	left     []*mount // to a successor
+	restored, wasReady atomic.Bool
+	takingOver         chan struct{} // has an element for each call of TakeOver
+	left               []*mount      // to a successor
 }
 
 // New returns a mounter that keeps its records in dataDir.
@@ -54,7 +55,7 @@ func New(dataDir string, start Starter, names *client.Client, log *slog.Logger, 
 		return nil, err
 	}
 	m := &Mounter{
-		dir: dir, start: start, names: names, log: log,
+		dir: dir, start: start, names: names, log: log, takingOver: make(chan struct{}, takeOversAtOnce),
 		volumes: prometheus.NewGauge(prometheus.GaugeOpts{
 			Name: "millrace_csi_volumes", Help: "Volumes that are mounted for the pods of this node.",
 		}),
@@ -91,7 +92,9 @@ func (m *Mounter) Serve(ctx context.Context, l net.Listener) error {
 	if m.leave(); ctx.Err() == nil && serving.Err() != nil {
 		return ErrRetired
 	}
-	m.Stop()
+	if m.TakeOver == nil {
+		m.Stop()
+	}
 	return err
 }
 
@@ -104,7 +107,7 @@ func (m *Mounter) restore(ctx context.Context) error {
 		v := &mount{owner: m, dir: filepath.Join(m.dir, e.Name())}
 		record, err := os.ReadFile(v.recordFile())
 		if err == nil && json.Unmarshal(record, &v.Volume) == nil && isMounted(v.Target) {
-			v.inheriting.Store(m.TakeOver != nil)
+			v.inheriting.Store(m.TakeOver != nil && !m.reclaim(ctx, v))
 			m.keep(ctx, v)
 		} else if err := v.removeFiles(); err != nil { // as after a reboot, when the kubelet asks anew
 			m.log.WarnContext(ctx, "the directory of an earlier volume stays", "dir", v.dir, "err", err)

@@ -25,13 +25,17 @@ type Cgroups struct{ dir string }
 // OwnCgroups returns the groups below that of this process, if it may make any.
 // To that end the process moves into a group of its own, "supervisor", since
 // only leaves hold processes. errs.Unsupported says that there are none here.
-func OwnCgroups() (*Cgroups, error) {
+// again says that it has moved already, before an upgrade.
+func OwnCgroups(again bool) (*Cgroups, error) {
 	text, err := os.ReadFile("/proc/self/cgroup")
 	if err != nil {
 		return nil, errs.Wrap(err, "read", "/proc/self/cgroup")
 	}
 	for line := range strings.Lines(string(text)) {
 		if path, ok := strings.CutPrefix(strings.TrimSpace(line), "0::"); ok {
+			if again {
+				path = strings.TrimSuffix(path, "/supervisor")
+			}
 			return cgroupsAt(filepath.Join("/sys/fs/cgroup", path))
 		}
 	}

@@ -75,8 +75,8 @@ type Process struct {
 }
 
 // Begin takes what the process has inherited, if anything, and removes the package's variables from
-// the environment. A successor does not get those that are named in drop.
-func Begin(argv []string, drop ...string) (*Process, error) {
+// the environment. A successor does not get those that are named in drop. ctx ends with a signal to stop.
+func Begin(ctx context.Context, argv []string, drop ...string) (*Process, error) {
 	p := &Process{argv: argv, check: os.Getenv(checkEnv)}
 	fd, _ := strconv.Atoi(os.Getenv(manifestEnv))
 	_, _ = os.Unsetenv(manifestEnv), os.Unsetenv(checkEnv) // the names are valid
@@ -100,7 +100,7 @@ func Begin(argv []string, drop ...string) (*Process, error) {
 	}
 	_ = os.WriteFile("/proc/self/comm", m.Name, 0o600) // for pgrep
 	p.inherited = m
-	p.watchdog = time.AfterFunc(m.Timeout, func() { _ = p.Revert(context.Background(), fmt.Errorf("it was not ready within %v", m.Timeout)) })
+	p.watchdog = time.AfterFunc(m.Timeout, func() { _ = p.Revert(ctx, fmt.Errorf("it was not ready within %v", m.Timeout)) })
 	return p, nil
 }
 

@@ -66,7 +66,6 @@ func TestNewMounterFails(t *testing.T) {
 	n.must(n.mounter.Terminate(waitTimeout))
 	n.mounter = old
 	n.awaitLog("took the volume over")
-	n.await("the old process to end", func() bool { return len(n.mountProcesses()) == 1 })
 	finish()
 }
 
@@ -83,5 +82,17 @@ func TestSuccessorOfAMountHangs(t *testing.T) {
 		t.Error("both processes have the mount")
 	}
 	successor.Inherited().Files.Close()
+	finish()
+}
+
+func TestRolloutIsRolledBack(t *testing.T) {
+	testmode.Long(t)
+	n := startNode(t)
+	finish, old := n.startWriting(), n.mounter
+	n.startMounter("--take-over")
+	n.awaitLog("took the volume over")
+	n.must(n.mounter.Terminate(waitTimeout))
+	n.mounter = old
+	n.awaitLog("took the volume over")
 	finish()
 }

@@ -43,6 +43,8 @@ exec 3<"$dir/images/f"
 mount -T "$dir/fstab" -o remount "$dir/images" 2>&1 | grep 'after a pause'
 mount "$masters:/images" "$dir/images" -o remount,ro,allow_other,_netdev -t millrace 2>&1 | grep 'after a pause'
 mount -o remount "$dir/images" 2>&1 | grep 'after a pause'
+mount -o remount,rw "$dir/images" 2>&1 | grep 'unmount and mount it to change them'
+mount -T "$dir/fstab" -o remount "$dir/all" 2>&1 | grep 'after a pause'
 mount -o remount,uid=7 "$dir/images" 2>&1 | grep 'unmount and mount it to change them'
 grep -q hello <&3
 exec 3<&-

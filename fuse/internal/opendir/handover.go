@@ -55,9 +55,7 @@ func (d *stream) readAhead(ctx context.Context) (more bool, _ error) {
 		for _, l := range c.entries {
 			d.window = append(d.window, Listed{bare: new(d.describe(l))})
 		}
-		if d.ended = c.end; c.err != nil {
-			d.rewind()
-		} else if c.end {
+		if d.ended, d.failed = c.end || c.err != nil, c.err; d.ended {
 			d.halt()
 		}
 		return true, nil
@@ -68,6 +66,7 @@ func (d *stream) readAhead(ctx context.Context) (more bool, _ error) {
 type Saved struct {
 	Handle, Node, Base uint64
 	Ended, Anew        bool
+	Failed             errs.Flat
 	Ahead              int
 	Window             []bareEntry
 }
@@ -75,7 +74,7 @@ type Saved struct {
 // Save returns all, after PrepareHandover.
 func (t *Table) Save() (all []Saved) {
 	for id, d := range t.streams.ByID() {
-		s := Saved{Handle: id, Node: d.dir.Node(), Base: d.base, Ended: d.ended, Anew: d.anew, Ahead: d.ahead}
+		s := Saved{Handle: id, Node: d.dir.Node(), Base: d.base, Ended: d.ended, Anew: d.anew, Ahead: d.ahead, Failed: errs.Flatten(d.failed)}
 		for _, l := range d.window {
 			s.Window = append(s.Window, d.describe(l))
 		}
@@ -86,7 +85,7 @@ func (t *Table) Save() (all []Saved) {
 
 // Restore opens a directory again. dir is nil if the kernel has forgotten it, so that only its release is to come.
 func (t *Table) Restore(s Saved, dir Dir) {
-	d := &stream{dir: cmp.Or[Dir](dir, forgotten{}), req: t.req, ahead: s.Ahead, base: s.Base, ended: s.Ended, anew: s.Anew}
+	d := &stream{dir: cmp.Or[Dir](dir, forgotten{}), req: t.req, ahead: s.Ahead, base: s.Base, ended: s.Ended, anew: s.Anew, failed: s.Failed.Err()}
 	for i := range s.Window {
 		d.window = append(d.window, Listed{bare: &s.Window[i]})
 	}

@@ -36,7 +36,8 @@ type stream struct {
 	window []Listed // entries from position base on
 	base   uint64
 	ended  bool
-	anew   bool // listings are to come from the masters
+	failed error // why it has ended early, ahead of its reader
+	anew   bool  // listings are to come from the masters
 	closed bool
 }
 
@@ -48,7 +49,7 @@ func (d *stream) at(ctx context.Context, pos uint64) (l Listed, ok bool, err err
 	}
 	for pos >= d.base+uint64(len(d.window)) {
 		if d.ended {
-			return Listed{}, false, nil
+			return Listed{}, false, d.failed
 		}
 		if d.chunks == nil {
 			d.start() //nolint:contextcheck // the listing outlasts the request
@@ -95,7 +96,7 @@ func (d *stream) take(c chunk) {
 // rewind makes the next at start the listing anew.
 func (d *stream) rewind() {
 	d.halt()
-	d.window, d.base, d.ended = nil, firstListed, false
+	d.window, d.base, d.ended, d.failed = nil, firstListed, false, nil
 }
 
 func (d *stream) halt() {

@@ -2,6 +2,9 @@ package pathfs
 
 import (
 	"cmp"
+	"iter"
+	"maps"
+	"slices"
 	"time"
 
 	"millrace/block"
@@ -16,7 +19,7 @@ import (
 // Saved is the path nodes in a handover.
 type Saved struct {
 	LastID   uint64
-	Nodes    []savedNode
+	Nodes    iter.Seq[savedNode]
 	Openings []savedOpening
 	Absences map[string]time.Time
 	Touched  []savedTime
@@ -60,16 +63,17 @@ type savedTime struct {
 // Save returns all nodes and their open files. The gate is shut, so no lock is needed.
 func (f *FS) Save(c openfile.Carrier) Saved {
 	t := f.table
-	s := Saved{Absences: f.dentries.absences.until, Nodes: append(make([]savedNode, 0, t.len()), t.save(t.root))}
 	openings, forgotten := f.saveOpenings(c)
-	s.Openings = openings
-	for n := range forgotten {
-		s.Nodes = append(s.Nodes, t.save(n))
-	}
+	s := Saved{Absences: f.dentries.absences.until, Openings: openings}
+	nodes := append(slices.Collect(maps.Keys(forgotten)), t.root)
 	for i := range t.shards {
-		s.LastID = max(s.LastID, t.shards[i].last<<tableShardBits)
-		for _, n := range t.shards[i].byID {
-			s.Nodes = append(s.Nodes, t.save(n))
+		s.LastID, nodes = max(s.LastID, t.shards[i].last<<tableShardBits), slices.AppendSeq(nodes, maps.Values(t.shards[i].byID))
+	}
+	s.Nodes = func(yield func(savedNode) bool) {
+		for _, n := range nodes {
+			if !yield(t.save(n)) {
+				return
+			}
 		}
 	}
 	for _, p := range f.touched.Keys() {
@@ -102,8 +106,12 @@ func (f *FS) Restore(s Saved, c openfile.Carrier) {
 	for i := range t.shards {
 		t.shards[i].last = s.LastID >> tableShardBits
 	}
-	for i := range s.Nodes {
-		n := t.restore(&s.Nodes[i])
+	older := make(map[*node]uint64)
+	for saved := range s.Nodes {
+		n := t.restore(&saved)
+		if saved.Older != 0 {
+			older[n] = saved.Older
+		}
 		if n.lookups == 0 {
 			forgotten[n.id] = n
 		}
@@ -111,10 +119,8 @@ func (f *FS) Restore(s Saved, c openfile.Carrier) {
 			f.unopened.stale.add(n.id)
 		}
 	}
-	for _, n := range s.Nodes {
-		if n.Older != 0 && n.Lookups > 0 {
-			t.get(n.ID).older = t.get(n.Older)
-		}
+	for n, id := range older {
+		n.older = t.get(id)
 	}
 	for _, o := range s.Openings {
 		f.restoreOpening(cmp.Or(t.get(o.Node), forgotten[o.Node]), o, c)
@@ -166,7 +172,8 @@ func (t *table) restore(s *savedNode) *node {
 	return n
 }
 
-// Revalidate makes up for the invalidations that no process has received. Unchanged files keep their pages.
+// Revalidate makes up for the invalidations that no process has received. Unchanged files keep their pages,
+// except in no-open mode.
 func (f *FS) Revalidate() {
 	f.Req.FollowUp(func() { f.dentries.apply(f.Req.Life, client.Notice{Trees: []string{"/"}}) })
 }

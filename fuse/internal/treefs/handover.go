@@ -2,6 +2,7 @@ package treefs
 
 import (
 	"cmp"
+	"iter"
 	"maps"
 	"slices"
 	"time"
@@ -17,7 +18,8 @@ import (
 // Saved is the tree nodes in a handover.
 type Saved struct {
 	LastID uint64
-	Nodes  []savedNode
+	Nodes  iter.Seq[savedNode]
+	Count  int
 }
 
 type savedNode struct {
@@ -29,7 +31,7 @@ type savedNode struct {
 	Shown                                                         attr.Permissions
 	ToldSize                                                      int64
 	ToldVersion                                                   uint64
-	Retold                                                        bool
+	Retold, Crossed                                               bool
 	Open                                                          *savedOpen
 }
 
@@ -67,7 +69,6 @@ type savedChanges struct {
 
 // Save returns all nodes and their open files. The gate is shut, and was held from that time on, so no lock is needed.
 func (t *FS) Save(c openfile.Carrier, held time.Time) Saved {
-	s := Saved{LastID: t.nodes.last, Nodes: make([]savedNode, 0, len(t.nodes.byID)+1)}
 	handles := make(map[*node][]savedHandle)
 	for id, h := range t.Files.ByID() {
 		if o, ok := h.Ops.(*openFile); ok {
@@ -84,17 +85,24 @@ func (t *FS) Save(c openfile.Carrier, held time.Time) Saved {
 			nodes = append(nodes, n)
 		}
 	}
-	for _, n := range nodes {
-		s.Nodes = append(s.Nodes, savedNode{
-			ID: n.id, Mount: n.mount, Inode: n.inode, Back: n.back, Lookups: n.lookups, Misnamed: n.misnamed, Latest: n.latest,
-			Paged: n.paged, Shown: n.shown,
-			Name: t.moves.follow(n.name, n.nameSince), NamedFor: max(n.named.Sub(held), 0), Wanted: n.wanted.After(held),
-			OldPages: n.oldPages.Load(), Unnamed: n.unnamed.Load(), Discarded: n.discarded.Load(),
-			ToldSize: n.size.bytes, ToldVersion: n.size.version, Retold: n.size.retold,
-			Current: t.nodes.current[n.inode] == n, Open: n.saveOpen(c, handles[n]),
-		})
+	return Saved{LastID: t.nodes.last, Count: len(nodes), Nodes: func(yield func(savedNode) bool) {
+		for _, n := range nodes {
+			if !yield(t.saveNode(n, n.saveOpen(c, handles[n]), held)) {
+				return
+			}
+		}
+	}}
+}
+
+func (t *FS) saveNode(n *node, open *savedOpen, held time.Time) savedNode {
+	return savedNode{
+		ID: n.id, Mount: n.mount, Inode: n.inode, Back: n.back, Lookups: n.lookups, Misnamed: n.misnamed, Latest: n.latest,
+		Paged: n.paged, Shown: n.shown,
+		Name: t.moves.follow(n.name, n.nameSince), NamedFor: max(n.named.Sub(held), 0), Wanted: n.wanted.After(held),
+		OldPages: n.oldPages.Load(), Unnamed: n.unnamed.Load(), Discarded: n.discarded.Load(),
+		ToldSize: n.size.bytes, ToldVersion: n.size.version, Retold: n.size.retold, Crossed: n.size.mayBeBelow(0),
+		Current: t.nodes.current[n.inode] == n, Open: open,
 	}
-	return s
 }
 
 func (n *node) saveOpen(c openfile.Carrier, handles []savedHandle) *savedOpen {
@@ -124,9 +132,9 @@ func (n *node) saveOpen(c openfile.Carrier, handles []savedHandle) *savedOpen {
 // Restore is the reverse of Save, before the first request.
 func (t *FS) Restore(saved Saved, c openfile.Carrier) {
 	now := time.Now()
-	t.nodes.last, t.nodes.byID, t.nodes.current = saved.LastID, make(map[uint64]*node, len(saved.Nodes)), make(map[uint64]*node, len(saved.Nodes))
+	t.nodes.last, t.nodes.byID, t.nodes.current = saved.LastID, make(map[uint64]*node, saved.Count), make(map[uint64]*node, saved.Count)
 	t.answers.expire()
-	for _, s := range saved.Nodes {
+	for s := range saved.Nodes {
 		n := &node{
 			id: s.ID, mount: s.Mount, inode: s.Inode, back: s.Back, lookups: s.Lookups, misnamed: s.Misnamed, latest: s.Latest,
 			paged: s.Paged, shown: s.Shown,
@@ -135,6 +143,9 @@ func (t *FS) Restore(saved Saved, c openfile.Carrier) {
 		n.oldPages.Store(s.OldPages)
 		n.unnamed.Store(s.Unnamed)
 		n.discarded.Store(s.Discarded)
+		if s.Crossed {
+			n.size.grown, n.size.invalidated = now, now
+		}
 		if s.Wanted {
 			n.wanted = now.Add(kernel.RetryTimeout)
 		}
