@@ -74,7 +74,7 @@ func (m *Mount) mount(ctx context.Context, raw gofuse.RawFileSystem, fs *fileSys
 		ExtraCapabilities: gofuse.CAP_DIRECT_IO_ALLOW_MMAP | gofuse.CAP_NO_EXPORT_SUPPORT | t.Forwarded,
 		DirectMountStrict: root,
 		DirectMountFlags:  unix.MS_NOSUID | unix.MS_NODEV,
-		Logger:            kernel.Logger(m.log),
+		Logger:            slog.NewLogLogger(kernel.LogHandler(m.log), slog.LevelWarn),
 	}
 	if t.Look.ACLs {
 		options.ExtraCapabilities |= gofuse.CAP_POSIX_ACL | gofuse.CAP_DONT_MASK | gofuse.CAP_SETXATTR_EXT

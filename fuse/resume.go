@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/gob"
 	"fmt"
+	"log/slog"
 	"os"
 
 	gofuse "github.com/hanwen/go-fuse/v2/fuse"
@@ -62,7 +63,8 @@ func (i *inheritance) restore(_, life context.Context) (fs *fileSystem, err erro
 func (i *inheritance) attach(_ context.Context, raw gofuse.RawFileSystem, fs *fileSystem) (*gofuse.Server, error) {
 	t := &fs.terms
 	server, err := kernel.Attach(raw, i.files[deviceFile], &t.Init, &gofuse.MountOptions{
-		ExtraCapabilities: t.Capabilities, MaxWrite: t.MaxWrite, IgnoreSecurityLabels: !t.Look.ACLs, Logger: kernel.Logger(i.log),
+		ExtraCapabilities: t.Capabilities, MaxWrite: t.MaxWrite, IgnoreSecurityLabels: !t.Look.ACLs,
+		Logger: slog.NewLogLogger(kernel.LogHandler(i.log), slog.LevelWarn),
 	})
 	if err == nil {
 		err = i.commit()

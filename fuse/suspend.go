@@ -108,9 +108,6 @@ func (fs *fileSystem) prepareHandover(ctx context.Context, c *client.Client, tim
 
 // save ends the server of a drained mount, writes the state, and adds the client's descriptors to the files.
 func (r *running) save(c *client.Client, files []*os.File, held time.Time) ([]*os.File, error) {
-	if r.fs.trees != nil {
-		r.fs.trees.ExpireAnswers() // which the successor could not do for the next lock
-	}
 	r.fs.Req.Gate.Shut()
 	if err := kernel.Detach(r.server, files[deviceFile]); err != nil {
 		return files, err

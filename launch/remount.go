@@ -24,8 +24,8 @@ import (
 const mountSuccessorTimeout, upSuccessorTimeout = session.Lease / 2, 5 * startTimeout
 
 // BeginProcess returns Deps.Process for a program with that command line. The program calls its Revert before it exits.
-func BeginProcess(ctx context.Context, argv []string) (*upgrade.Process, error) {
-	return upgrade.Begin(ctx, argv, readyFDEnv)
+func BeginProcess(ctx context.Context, argv []string, environ Environ) (*upgrade.Process, error) {
+	return upgrade.Begin(ctx, argv, environ, readyFDEnv)
 }
 
 // Remount has the process of a mount continue with another binary. It returns the version of that, and for how long

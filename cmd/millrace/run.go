@@ -24,7 +24,7 @@ const (
 // run is the whole program: it runs the command that args name and returns the
 // exit status. Data goes to stdout, everything else to stderr.
 func run(ctx context.Context, args []string, stdin io.Reader, stdout, stderr io.Writer) int {
-	process, err := launch.BeginProcess(ctx, os.Args)
+	process, err := launch.BeginProcess(ctx, os.Args, os.Environ())
 	if err != nil {
 		_, _ = fmt.Fprintln(stderr, "millrace:", err)
 		return exitFailed

@@ -65,7 +65,7 @@ type manifest struct {
 // take nil for one that is never upgraded.
 type Process struct {
 	argv, environ []string
-	check         string
+	check         int
 	config        []byte
 
 	mu          sync.Mutex
@@ -76,14 +76,19 @@ type Process struct {
 
 // Begin takes what the process has inherited, if anything, and removes the package's variables from
 // the environment. A successor does not get those that are named in drop. ctx ends with a signal to stop.
-func Begin(ctx context.Context, argv []string, drop ...string) (*Process, error) {
-	p := &Process{argv: argv, check: os.Getenv(checkEnv)}
-	fd, _ := strconv.Atoi(os.Getenv(manifestEnv))
+func Begin(ctx context.Context, argv, environ []string, drop ...string) (*Process, error) {
+	p, fd := &Process{argv: argv}, 0
+	for _, kv := range environ {
+		switch name, value, _ := strings.Cut(kv, "="); {
+		case name == checkEnv:
+			p.check, _ = strconv.Atoi(value)
+		case name == manifestEnv:
+			fd, _ = strconv.Atoi(value)
+		case !slices.Contains(drop, name):
+			p.environ = append(p.environ, kv)
+		}
+	}
 	_, _ = os.Unsetenv(manifestEnv), os.Unsetenv(checkEnv) // the names are valid
-	p.environ = slices.DeleteFunc(os.Environ(), func(kv string) bool {
-		name, _, _ := strings.Cut(kv, "=")
-		return slices.Contains(drop, name)
-	})
 	if fd == 0 {
 		return p, nil
 	}
@@ -131,7 +136,7 @@ func (p *Process) ReadConfig(name string) (_ []byte, err error) {
 // It then calls PassCheck or fails, and starts nothing.
 func (p *Process) Checking() (format int) {
 	if p != nil {
-		format, _ = strconv.Atoi(p.check)
+		format = p.check
 	}
 	return format
 }

@@ -96,8 +96,8 @@ func TestCluster(t *testing.T) {
 // upgradeMounter does so twice, under a program whose descriptor and working directory a restarted mount would lose.
 func (o *operator) upgradeMounter() {
 	o.step("The mounter is upgraded under the readers")
-	o.run(`kubectl exec direct -- sh -c 'f=$(ls */* | head -n 1); cd /data; exec 3<$f; ` +
-		`(until [ -e /dev/shm/go ]; do sleep 1; done; cmp - $f <&3 && touch /dev/shm/ok) >/dev/null 2>&1 &'`)
+	o.run(`kubectl exec direct -- sh -c 'cd /data && f=$(find . -type f | head -n 1) && exec 3<"$f" || exit; ` +
+		`(until [ -e /dev/shm/go ]; do sleep 1; done; cmp - "$f" <&3 && touch /dev/shm/ok) >/dev/null 2>&1 &'`)
 	for _, memory := range []string{"200Mi", "201Mi"} {
 		old := o.ask(kube + "get pod -o name" + component + "mounter")
 		o.run("helm -n millrace upgrade millrace etc/helm --reuse-values --wait=legacy --set node.liveUpgrade=true"+

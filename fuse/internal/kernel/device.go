@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/binary"
 	"errors"
-	"log"
 	"log/slog"
 	"os"
 	"reflect"
@@ -106,10 +105,8 @@ func Attach(fs gofuse.RawFileSystem, device *os.File, init *gofuse.InitIn, o *go
 	return s, unix.Dup3(int(device.Fd()), pair[1], unix.O_CLOEXEC)
 }
 
-// Logger returns the log of a server, which leaves out the reads that Detach makes fail.
-func Logger(to *slog.Logger) *log.Logger {
-	return slog.NewLogLogger(quietDetach{to.Handler()}, slog.LevelWarn)
-}
+// LogHandler returns that of a server, which leaves out the reads that Detach makes fail.
+func LogHandler(to *slog.Logger) slog.Handler { return quietDetach{to.Handler()} }
 
 type quietDetach struct{ slog.Handler }
 

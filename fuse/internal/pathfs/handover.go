@@ -175,6 +175,9 @@ func (t *table) restore(s *savedNode) *node {
 // Revalidate makes up for the invalidations that no process has received. Unchanged files keep their pages,
 // except in no-open mode.
 func (f *FS) Revalidate() {
+	if f.trees != nil {
+		f.Req.FollowUp(f.trees.ExpireAnswers)
+	}
 	f.Req.FollowUp(func() { f.dentries.apply(f.Req.Life, client.Notice{Trees: []string{"/"}}) })
 }
 

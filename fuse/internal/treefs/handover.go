@@ -19,6 +19,7 @@ import (
 type Saved struct {
 	LastID uint64
 	Nodes  iter.Seq[savedNode]
+	Cached []uint64 // those of cachedAnswers
 	Count  int
 }
 
@@ -85,7 +86,11 @@ func (t *FS) Save(c openfile.Carrier, held time.Time) Saved {
 			nodes = append(nodes, n)
 		}
 	}
-	return Saved{LastID: t.nodes.last, Count: len(nodes), Nodes: func(yield func(savedNode) bool) {
+	var cached []uint64
+	for _, n := range t.answers.expire() {
+		cached = append(cached, n.id)
+	}
+	return Saved{LastID: t.nodes.last, Cached: cached, Count: len(nodes), Nodes: func(yield func(savedNode) bool) {
 		for _, n := range nodes {
 			if !yield(t.saveNode(n, n.saveOpen(c, handles[n]), held)) {
 				return
@@ -162,6 +167,11 @@ func (t *FS) Restore(saved Saved, c openfile.Carrier) {
 		}
 		if s.Open != nil {
 			t.restoreOpen(n, s.Open, c)
+		}
+	}
+	for _, id := range saved.Cached {
+		if n := t.nodes.get(id); n != nil {
+			t.answers.newer = append(t.answers.newer, n)
 		}
 	}
 }
