@@ -57,6 +57,15 @@ life() {
 	run 'millrace ufs add /scratch native: && millrace put /srv/data/shard /scratch/shard'
 	run "ls '${durable:-/var/lib/millrace/worker/segments}'/*/*.seg"
 
+	echo "=== $kind: a reload upgrades the mount under an open file"
+	local replaced='find /proc/*/exe -lname "*/millrace (deleted)" 2>/dev/null | wc -l'
+	exec 3>/mnt/data/scratch/log
+	run "printf before, >&3 && $install /test/new/*.$kind && systemctl try-restart 'millrace@*'"
+	run "test \$($replaced) = 1 && systemctl reload mnt-data.mount && test \$($replaced) = 0"
+	run 'echo after >&3'
+	exec 3>&-
+	run 'millrace cat /scratch/log | grep before,after && millrace rm /scratch/log'
+
 	echo "=== $kind: segments prevent a removal, but no upgrade"
 	run 'systemctl disable --now mnt-data.mount && ! mountpoint /mnt/data'
 	run "$install /test/new/*.$kind"
