@@ -39,7 +39,7 @@ define no-python
 endef
 
 # What ruff checks, from sdk/python.
-PYTHON_SOURCES := . ../../bench/python ../../bench/work/training.py ../../test/python ../../test/hadoop ../../test/e2e
+PYTHON_SOURCES := . ../../bench/python ../../bench/work/training.py ../../test/chaos ../../test/python ../../test/hadoop ../../test/e2e
 
 # The package as pip installs it, with its entry points, for those who have bin/python in
 # PYTHONPATH. It has no program: MILLRACE_BINARY names that.
@@ -73,7 +73,7 @@ export MILLRACE_REQUIRE ?=
 
 ##@ Build
 
-program = $(GO) build -ldflags '-s -w -X main.version=$(VERSION)' -o $(1) ./cmd/millrace
+program = $(GO) build -ldflags '-s -w -X main.version=$(VERSION)$(2)' -o $(1) ./cmd/millrace
 
 .PHONY: build
 build: ## build bin/millrace
@@ -151,6 +151,13 @@ soak: build $(TOOLS)/versitygw ## everything at once for DURATION (10m): readers
 chaos: build $(TOOLS)/versitygw ## a cluster of 3 masters and 7 workers to which everything happens for DURATION (10m), under checks (SEED; SECURE=false: without security)
 	$(GO) build -o bin/chaos ./test/chaos
 	exec bin/chaos -duration $(DURATION) $(if $(SECURE),-secure=$(SECURE)) $(if $(SEED),-seed $(SEED))
+	$(if $(and $(filter 0,$(shell id -u)),$(call have-torch,$(TORCH_PYTHON),torch)),$(MAKE) maintenance,@echo 'NO MAINTENANCE: it needs root and PyTorch')
+
+.PHONY: maintenance
+maintenance: build $(TOOLS)/versitygw ## the end of chaos: upgrades and an outage of half the DURATION under PyTorch, then hand-overs and kills of mounts
+	$(call program,bin/millrace-next,+next)
+	$(GO) build -o bin/chaos ./test/chaos
+	exec bin/chaos -profile maintenance -duration $(DURATION) -python $(TORCH_PYTHON) $(if $(SEED),-seed $(SEED))
 
 .PHONY: test-k8s
 test-k8s: build $(TOOLS)/versitygw $(TOOLS)/helm/installed $(TOOLS)/kubernetes/installed ## docs/kubernetes.md in a real cluster of one node, with failures and upgrades under a reader; as root

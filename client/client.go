@@ -32,6 +32,7 @@ type Client struct {
 
 	// suspended is set while its session and its drafts are another process's; see Handover.
 	suspended atomic.Bool
+	crash     crashRecords
 
 	tasks      *tasks
 	unregister func() // the metrics

@@ -14,6 +14,7 @@ import (
 
 	"millrace/api"
 	"millrace/client/internal/shortcircuit"
+	"millrace/internal/errs"
 	"millrace/internal/gobseq"
 	"millrace/internal/session"
 	"millrace/internal/wait"
@@ -36,6 +37,7 @@ type Handover struct {
 	numbers   map[any]int     // of what was added
 	writers   map[int]*Writer // that were restored
 	inherited []shortcircuit.Inherited
+	orphans   []func(context.Context) // end what a crashed process has begun
 }
 
 type clientState struct {
@@ -56,6 +58,9 @@ type fileState struct {
 // PrepareHandover returns when no writer has a request under way, and fails if one waits for the cluster.
 // Until ctx ends it asks for savepoints, so that fewer bytes have to be carried.
 func (c *Client) PrepareHandover(ctx context.Context) error {
+	if c.crash.awaitFenced(ctx) != nil {
+		return errs.Errorf(errs.Busy, "the recovery from a crash waits for the cluster")
+	}
 	var failed atomic.Pointer[error]
 	c.writers.each(func(w *Writer) {
 		if err := w.prepareHandover(ctx); err != nil {
@@ -113,11 +118,16 @@ func (c *Client) Restore(from *gob.Decoder, descriptors []*os.File, k *Locker) (
 	if h.saved = slices.Collect(h.state.Writers); err != nil {
 		return nil, err
 	}
-	c.trees.session.Continue(h.state.Session)
-	if c.writers.noteRecording(h.state.Recording); k != nil {
+	h.continueSession(k)
+	return h, nil
+}
+
+func (h *Handover) continueSession(k *Locker) {
+	h.c.trees.session.Continue(h.state.Session)
+	if h.c.writers.noteRecording(h.state.Recording); k != nil {
 		k.group = h.state.LockGroup
 	}
-	return h, nil
+	h.c.crash.recordSession(h.state.Session.Session, k)
 }
 
 // File opens the file of a number, without a master.
@@ -156,4 +166,7 @@ func (h *Handover) Resume() {
 	c := h.c
 	c.suspended.Store(false)
 	c.tasks.start(c.trees.renewIfUsed, c.writers.keep)
+	if h.orphans != nil {
+		c.tasks.start(h.endOrphans)
+	}
 }

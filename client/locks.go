@@ -83,12 +83,13 @@ func heldLockOf(held *api.HeldLock) HeldLock {
 // are ErrUnsupported until all masters know locks. It is safe for concurrent use.
 type Locker struct {
 	session *session.Keeper
+	crash   *crashRecords
 	group   uint64
 }
 
 // NewLocker returns a Locker without locks.
 func (c *Client) NewLocker() *Locker {
-	return &Locker{session: c.trees.session, group: rand.Uint64()}
+	return &Locker{session: c.trees.session, crash: &c.crash, group: rand.Uint64()}
 }
 
 func (k *Locker) message(l Lock) *api.TreeLock {
@@ -110,6 +111,9 @@ func (k *Locker) Session() uint64 { return k.session.Current() }
 // session it did, or tried to. fence is that of what the holder has, or 0: if this has ended, Set fails. After
 // an error the ranges may be the old ones or the new.
 func (k *Locker) Set(ctx context.Context, l Lock, fence uint64) (in uint64, conflict *LockRange, err error) {
+	if err := k.crash.awaitFenced(ctx); err != nil {
+		return 0, nil, err
+	}
 	op := &api.TreeOp{Fence: fence, Change: &api.TreeOp_Lock{Lock: k.message(l)}}
 	err = k.session.Change(ctx, func(ctx context.Context, cc *grpc.ClientConn, stamp session.Stamp) (bool, error) {
 		op.Stamp = wire.FromStamp(stamp)

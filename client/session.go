@@ -29,6 +29,7 @@ func newTrees(c *Client) *Trees {
 	}
 	acquire := func(ctx context.Context, cc *grpc.ClientConn) (uint64, error) {
 		reply, err := api.NewSessionServiceClient(cc).Acquire(ctx, &api.AcquireRequest{Name: []byte(c.cfg.Name)})
+		c.crash.recordSession(reply.GetSession(), nil)
 		return reply.GetSession(), err
 	}
 	return &Trees{c: c, session: session.NewKeeper(call, acquire), rewriters: &rewriters{}, open: &openInodes{counts: make(map[uint64]int)}}

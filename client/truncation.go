@@ -8,6 +8,7 @@ import (
 
 	"millrace/api"
 	"millrace/internal/errs"
+	"millrace/internal/ledger"
 	"millrace/internal/wait"
 )
 
@@ -23,6 +24,7 @@ const (
 type rewrite struct {
 	pending *api.Truncation // nil after the next commit
 	kept    uint64          // the truncation whose old version may be kept; 0 for none
+	record  ledger.Slot     // of that
 }
 
 // rewriters are the writers that may have a pending truncation. It is safe for concurrent use.
@@ -96,7 +98,7 @@ func (w *Writer) rewriteCommitted(c *api.DraftCommit) {
 	}
 	if c.GetOpen() {
 		w.finishRewrite() // a writer keeps one version at most
-		w.rewrite.kept = w.rewrite.pending.GetId()
+		w.setKept(w.rewrite.pending.GetId())
 	}
 	w.rewrite.pending = nil
 	w.c.trees.rewriters.awaited.Delete(w)
@@ -112,7 +114,7 @@ func (*Trees) Finish(w *Writer) {
 
 func (w *Writer) finishRewrite() {
 	if id := w.rewrite.kept; id != 0 && w.c.trees.tell(w.life, writerStep(api.TreeWriterStep_KIND_FINISH, w.mount, w.inode, id)) {
-		w.rewrite.kept = 0
+		w.setKept(0)
 	}
 }
 
@@ -125,7 +127,8 @@ func (w *Writer) abandonRewrite(ctx context.Context) {
 			w.c.trees.tell(context.WithoutCancel(ctx), writerStep(api.TreeWriterStep_KIND_ABANDON, w.mount, w.inode, id))
 		}
 	}
-	w.rewrite = rewrite{}
+	w.setKept(0)
+	w.rewrite.pending = nil
 }
 
 // tell makes a change that no program waits for, and reports whether it has.

@@ -18,6 +18,7 @@ import (
 	"millrace/client/internal/route"
 	"millrace/internal/access"
 	"millrace/internal/errs"
+	"millrace/internal/ledger"
 	"millrace/internal/wait"
 )
 
@@ -51,6 +52,7 @@ type draft struct {
 	// unreachable says that it was given up for not answering.
 	unreachable atomic.Bool
 	outgrown    *atomic.Bool // its writer's; nil without one
+	record      *ledger.Slot // likewise
 }
 
 // request returns the writer's draft, and a request about it.
@@ -217,6 +219,9 @@ func (d *draft) try(ctx context.Context, r *api.DraftRequest, data []byte, l lim
 	head, err := proto.Marshal(r)
 	if err != nil {
 		return nil, errs.E(errs.Invalid, "", "", err)
+	}
+	if r.GetCommit() != nil && r.GetRecover() && d.record != nil {
+		ledger.Put(d.c.crash.ledger.Load(), d.record, commitRecord{x.ID(), head})
 	}
 	reply := &api.DraftReply{}
 	err = d.c.router.Write(ctx, x, d.id[0], func(write route.WriteFunc) error {

@@ -16,6 +16,7 @@ import (
 	"millrace/client/internal/retry"
 	"millrace/client/internal/writebuf"
 	"millrace/internal/errs"
+	"millrace/internal/ledger"
 )
 
 const (
@@ -31,6 +32,7 @@ type failover struct {
 	c       *Client
 	slot    slot
 	current atomic.Pointer[draft]
+	record  ledger.Slot
 
 	mu       sync.Mutex // held during a request
 	journal  writebuf.Journal
@@ -64,7 +66,8 @@ func (w *Writer) newFailover() *failover {
 	s := w.c.writers
 	f := &failover{c: w.c, slot: s.takeSlot(), journal: s.journals.NewJournal(w.user), bound: w.o.Through}
 	f.inTree = w.inTree || w.inode != 0 || w.Entry() != nil && w.Entry().Inode() != nil
-	f.current.Store(&draft{c: w.c, id: rand.Text(), mount: w.mount, path: w.path, outgrown: &w.outgrown, slot: f.slot})
+	f.current.Store(&draft{c: w.c, id: rand.Text(), mount: w.mount, path: w.path, outgrown: &w.outgrown, slot: f.slot, record: &f.record})
+	w.recordDraft(f)
 	return f
 }
 
@@ -82,6 +85,9 @@ func (f *failover) ask(ctx context.Context, r *api.DraftRequest, data []byte) (*
 
 // commit is ask. If write-through has stored the file but reached no leader, a repetition has the leader look at it.
 func (f *failover) commit(ctx context.Context, r *api.DraftRequest, data []byte) (*api.DraftReply, error) {
+	if err := f.c.crash.awaitFenced(ctx); err != nil {
+		return nil, err
+	}
 	if f.stored != nil {
 		_, _, err := f.c.openWrite(ctx, string(r.GetPath()), &api.OpenWriteRequest{Fresh: true})
 		return &api.DraftReply{Entry: f.stored}, err
@@ -255,5 +261,6 @@ func (f *failover) end() {
 	defer f.mu.Unlock()
 	f.bound = true
 	f.journal.Drop(math.MaxUint64)
+	f.c.crash.ledger.Load().Erase(&f.record)
 	f.c.writers.putSlot(f.slot)
 }

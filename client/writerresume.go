@@ -84,7 +84,7 @@ func (f *failover) tryResume(ctx context.Context, s *search) (*draft, *api.Draft
 func (f *failover) nextAttempt(at block.WorkerID) *draft {
 	f.attempts++
 	old := f.current.Load()
-	next := &draft{c: f.c, id: old.id, mount: old.mount, path: old.path, outgrown: old.outgrown, slot: f.slot, attempt: f.attempts}
+	next := &draft{c: f.c, id: old.id, mount: old.mount, path: old.path, outgrown: old.outgrown, slot: f.slot, record: &f.record, attempt: f.attempts}
 	next.worker.Store(&at)
 	return next
 }

@@ -96,8 +96,9 @@ func (s *writerState) restore(ctx context.Context, c *Client, awaited func()) *W
 		baseLength: s.BaseLength, depends: s.Depends, changed: s.Changed, appended: s.Appended, edited: s.Edited,
 		shortened: s.Shortened, nameless: s.Nameless, sequel: s.Sequel, synced: s.Synced, refused: s.Refused, fence: s.Fence,
 		number: s.Number, jumps: s.Jumps,
-		c: c, o: s.Options, attr: s.Attr.Change(), err: s.Err.Err(), rewrite: rewrite{kept: s.KeptTruncation},
+		c: c, o: s.Options, attr: s.Attr.Change(), err: s.Err.Err(),
 	}
+	w.setKept(s.KeptTruncation)
 	w.size.Store(s.Size)
 	w.entry.Store(s.Entry)
 	w.outgrown.Store(s.Outgrown)
@@ -156,9 +157,10 @@ func (s *draftState) restore(w *Writer) {
 	for _, c := range s.Journal {
 		f.journal.Add(c, nil)
 	}
-	d := &draft{c: w.c, id: s.ID, mount: w.mount, path: s.Path, outgrown: &w.outgrown, slot: f.slot, attempt: s.Attempt, commitSent: s.CommitSent}
+	d := &draft{c: w.c, id: s.ID, mount: w.mount, path: s.Path, outgrown: &w.outgrown, slot: f.slot, record: &f.record, attempt: s.Attempt, commitSent: s.CommitSent}
 	d.worker.Store(s.Worker)
 	f.current.Store(d)
 	w.draft.Store(f)
+	w.recordDraft(f)
 	_, f.last = w.request(api.DraftOp_DRAFT_OP_KEEP)
 }

@@ -21,9 +21,11 @@
 //   - kernel: contexts of requests, errno, ESTALE retries and notifications
 //
 // A mount can pass to another process on the same connection: suspend.go stops it between requests, state.go
-// has what the parts save, each in its handover.go, and resume.go continues from there.
+// has what the parts save, each in its handover.go, and resume.go continues from there. For a crash, each part
+// keeps records in a ledger, and turns them into that same state (crash.go).
 //
 // Invariants:
+//   - What the kernel relies on is in the ledger before the kernel is told. A draft counts as lost unless it says otherwise.
 //   - In a read-only mount or under-store, every change is EROFS.
 //   - Run leaves no dead mount point behind, unless the mount was suspended for a successor.
 package fuse

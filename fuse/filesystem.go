@@ -13,6 +13,7 @@ import (
 	"millrace/client"
 	"millrace/fuse/internal/dispatch"
 	"millrace/fuse/internal/fileattr"
+	"millrace/fuse/internal/inflight"
 	"millrace/fuse/internal/kernel"
 	"millrace/fuse/internal/pathfs"
 	"millrace/fuse/internal/shared"
@@ -31,8 +32,9 @@ type fileSystem struct {
 	trees     *treefs.FS // nil if trees are served by their paths
 	kinds     dispatch.Kinds
 	terms     terms
-	inherited bool           // from another process
-	locker    *client.Locker // may be nil
+	inherited bool            // from another process
+	crash     *inflight.Crash // of that; may be nil
+	locker    *client.Locker  // may be nil
 }
 
 // terms are what a mount has settled with the kernel at its start, and keeps in all its processes.
@@ -48,6 +50,8 @@ type terms struct {
 	Init         gofuse.InitIn
 	Capabilities uint64 // that were asked for, beyond go-fuse's own
 	MaxWrite     int
+
+	Crashes uint64 // so far
 }
 
 // decide finds out what a new mount can do.
@@ -79,10 +83,13 @@ func (m *Mount) assemble(life context.Context, t terms) *fileSystem {
 	root, locks := t.Root, lockerOf(&m.cfg, m.client)
 	o := shared.Options{
 		Look: t.Look, EntryCache: int64(m.cfg.EntryCache), ListedNodes: m.cfg.ListedNodes,
-		ListXattrs: m.cfg.ListXattrs, NoOpen: m.cfg.NoOpen,
+		ListXattrs: m.cfg.ListXattrs, NoOpen: m.cfg.NoOpen, Ledger: m.survival.ledger,
 	}
 	fs := &fileSystem{State: shared.New(life, o, m.client, m.openEntry, locks, m.log), terms: t}
 	fs.locker, _ = locks.(*client.Locker)
+	if c, ok := m.client.(sdk); ok && o.Ledger != nil {
+		c.RecordTo(o.Ledger, fs.locker)
+	}
 	fs.Files.Spliced = cmp.Or(m.spliced, fs.Files.Spliced)
 	if c, ok := m.client.(treeClient); ok && !m.cfg.NoOpen {
 		fs.trees = treefs.New(fs.State, c.Trees(), root)
@@ -114,6 +121,9 @@ func (fs *fileSystem) start(conn kernel.Conn, passthrough bool) {
 	}
 	fs.paths.Start()
 	if fs.trees != nil {
+		if fs.crash != nil {
+			fs.trees.DropLivePages()
+		}
 		fs.trees.Start()
 	}
 }

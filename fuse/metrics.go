@@ -17,7 +17,9 @@ func (fs *fileSystem) gauges() (all []prometheus.Collector) {
 	gauge("millrace_fuse_locks", "File locks that the mount holds across hosts.", fs.Locks.Held)
 	return append(all, prometheus.NewCounterFunc(prometheus.CounterOpts{
 		Name: "millrace_fuse_locks_lost_total", Help: "File locks that were lost, because the masters did not hear from the mount in time.",
-	}, func() float64 { return float64(fs.Locks.Losses()) }))
+	}, func() float64 { return float64(fs.Locks.Losses()) }), prometheus.NewCounterFunc(prometheus.CounterOpts{
+		Name: "millrace_fuse_crashes_total", Help: "Crashes of the mount's process that the mount has survived.",
+	}, func() float64 { return float64(fs.terms.Crashes) }))
 }
 
 // register adds all to reg, which may be nil, and returns how to undo it.

@@ -44,7 +44,8 @@ type Mount struct {
 	ready     chan struct{}
 	readyOnce sync.Once
 
-	dataDir     string       // see Advertise
+	dataDir     string // see Advertise
+	survival    survival
 	inheritance *inheritance // nil for a new mount
 	running     *running     // set when it is ready
 }
@@ -97,6 +98,10 @@ func (m *Mount) run(ctx context.Context) error {
 	// Requests live as long as the mount, which is a little longer than ctx.
 	serving, stop := context.WithCancel(m.withOutages(context.WithoutCancel(ctx)))
 	defer stop()
+	if err := m.survival.begin(); err != nil {
+		return err
+	}
+	defer m.survival.end()
 	build, connect := m.build, m.mount
 	if i := m.inheritance; i != nil {
 		build, connect, m.inheritance = i.restore, i.attach, nil
@@ -119,6 +124,7 @@ func (m *Mount) run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	kernel.Prefault(server)
 	fs.start(kernel.Conn{Server: m.backer(server), Capabilities: server.KernelSettings().Flags64()}, m.cfg.Passthrough != PassthroughOff && !m.cfg.NoOpen)
 	if c, ok := m.client.(Noticer); ok {
 		defer fs.paths.FollowInvalidations(c.OnNotice)()
@@ -164,6 +170,8 @@ func (m *Mount) awaitEnd(ctx context.Context, r *running) error {
 	m.tune(ctx, entry)
 	if m.running = r; r.fs.inherited {
 		r.fs.paths.Revalidate()
+	} else if err := m.survival.deposit(&r.fs.terms, r.server); err != nil {
+		m.log.WarnContext(ctx, "this mount will not survive a crash of its process", "error", err)
 	}
 	m.readyOnce.Do(func() { close(m.ready) })
 	m.log.LogAttrs(ctx, slog.LevelInfo, "mounted", slog.String("path", m.root), slog.String("mount_point", point), slog.Bool("writable", r.fs.Look.Writes))

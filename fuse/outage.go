@@ -29,7 +29,7 @@ func (m *Mount) withOutages(ctx context.Context) context.Context {
 // stop ends the calls that still wait after an unmount.
 func (m *Mount) admit(raw gofuse.RawFileSystem, fs *fileSystem, stop func()) (_ gofuse.RawFileSystem, serve func(*gofuse.Server)) {
 	raw, calls := inflight.Wrap(raw, &fs.Req.Gate, m.cfg.Hard, fs.isLocked)
-	if !m.cfg.Hard {
+	if calls.Crash = fs.crash; !m.cfg.Hard {
 		return raw, (*gofuse.Server).Serve
 	}
 	return raw, func(s *gofuse.Server) {

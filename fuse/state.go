@@ -70,6 +70,8 @@ func (fs *fileSystem) save(c carrier, held time.Time) *state {
 
 func (fs *fileSystem) restore(s *state, c carrier) {
 	fs.inherited = true
+	fs.Files.Skip(fs.terms.floor())
+	fs.Dirs.Skip(fs.terms.floor())
 	if fs.paths.Restore(s.Paths, c); fs.trees != nil {
 		fs.trees.Restore(s.Trees, c)
 	}

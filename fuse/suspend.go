@@ -8,8 +8,6 @@ import (
 	"os"
 	"time"
 
-	gofuse "github.com/hanwen/go-fuse/v2/fuse"
-
 	"millrace/client"
 	"millrace/fuse/internal/kernel"
 	"millrace/internal/errs"
@@ -37,7 +35,7 @@ func (m *Mount) Suspend(ctx context.Context) (files []*os.File, since time.Time,
 	switch {
 	case !ok || r == nil:
 		return nil, since, errs.Errorf(errs.Invalid, "the mount is not running on a client of the SDK")
-	case !r.fs.Kernel.Has(gofuse.CAP_HAS_RESEND):
+	case !r.fs.terms.resends():
 		return nil, since, errs.Errorf(errs.Unsupported, "this kernel cannot resend requests to another process").WithHint("use Linux 6.9 or newer, or unmount and mount again")
 	case !r.ending.TryLock():
 		return nil, since, errs.Errorf(errs.Busy, "the mount is ending")

@@ -77,7 +77,8 @@ func (n *node) startMount(ctx context.Context, spec mountSpec) error {
 		}
 	})
 	n.group.Start(ctx, "FUSE", func(ctx context.Context) error {
-		if err := n.runMount(ctx, m, c, ops); err != nil || ctx.Err() != nil {
+		err := n.runMount(ctx, m, c, ops)
+		if upgrades.ended(); err != nil || ctx.Err() != nil {
 			return err
 		}
 		if spec.alone {

@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"millrace/client"
@@ -110,8 +111,9 @@ type remounts struct {
 	*node
 	mountSpec
 
-	mount   *fuse.Mount
-	resumed func(version string) upgrade.Outcome // nil without a predecessor
+	mount     *fuse.Mount
+	resumed   func(version string) upgrade.Outcome // nil without a predecessor
+	suspended atomic.Bool
 }
 
 // prepare comes before the mount runs.
@@ -124,6 +126,9 @@ func (r *remounts) prepare() (err error) {
 			r.resumed, err = r.deps.Process.Commit(mountFiles)
 			return err
 		})
+	}
+	if r.deps.Process.Supervised() {
+		r.mount.SurviveCrashes(r.deposit)
 	}
 	r.dataDir, err = filepath.Abs(r.dataDir)
 	r.mount.Advertise(r.dataDir)
@@ -138,7 +143,7 @@ func (r *remounts) start(signaled context.Context) {
 	l, err := upgrade.Listen(r.dataDir)
 	if r.resumed != nil {
 		if o := r.resumed(r.deps.Version); o.Error != "" {
-			r.log.ErrorContext(signaled, "the upgrade has failed", "error", o.Error, "pause", o.Pause)
+			r.log.ErrorContext(signaled, "the mount continues after a failure", "error", o.Error, "pause", o.Pause)
 		} else {
 			r.log.InfoContext(signaled, "took the mount over", "version", o.Version, "pause", o.Pause)
 		}
@@ -181,14 +186,8 @@ func (r *remounts) serve(ctx, signaled context.Context, l *upgrade.Listener) err
 
 // suspend returns the state for the successor that a request names, if that can take over.
 func (r *remounts) suspend(ctx context.Context, from *upgrade.Conn, request upgrade.Request) (s upgrade.State, err error) {
-	s = upgrade.State{Notes: r.resources.notes, Timeout: upSuccessorTimeout}
-	if r.alone {
-		s.Timeout = mountSuccessorTimeout
-	}
 	switch err = r.mount.CheckOptions(request.Options); {
 	case err != nil:
-	case nspath.Within(cmp.Or(r.deps.Environ.Get("PWD"), "/"), r.point): // os.Getwd would wait for the suspended mount
-		err = errs.Errorf(errs.Unsupported, "its process was started in the mount point").WithHint("unmount it, and mount it from another directory")
 	case request.Binary != "":
 		err = r.deps.Process.Check(ctx, request.Binary, fuse.StateFormat())
 	case r.alone:
@@ -199,12 +198,29 @@ func (r *remounts) suspend(ctx context.Context, from *upgrade.Conn, request upgr
 	if err != nil {
 		return s, err
 	}
-	if s.Files, err = upgrade.Prepare(from); err != nil {
+	if s, err = r.newState(from); err != nil {
 		return s, err
 	}
-	if err := r.resources.copyTo(s.Files); err != nil {
+	if s.Files[mountFiles], s.Paused, err = r.mount.Suspend(ctx); err != nil {
 		return s, err
 	}
-	s.Files[mountFiles], s.Paused, err = r.mount.Suspend(ctx)
+	r.suspended.Store(true)
+	if err := r.deps.Process.Deposit(s); err != nil {
+		r.log.WarnContext(ctx, "if the new binary crashes at its start, writers will get errors", "error", err)
+	}
+	return s, nil
+}
+
+// newState returns what a successor needs beside the mount. from may be nil.
+func (r *remounts) newState(from *upgrade.Conn) (s upgrade.State, err error) {
+	if nspath.Within(cmp.Or(r.deps.Environ.Get("PWD"), "/"), r.point) { // its os.Getwd would wait for the mount
+		return s, errs.Errorf(errs.Unsupported, "its process was started in the mount point").WithHint("unmount it, and mount it from another directory")
+	}
+	if s = (upgrade.State{Notes: r.resources.notes, Timeout: upSuccessorTimeout}); r.alone {
+		s.Timeout = mountSuccessorTimeout
+	}
+	if s.Files, err = upgrade.Prepare(from); err == nil {
+		err = r.resources.copyTo(s.Files)
+	}
 	return s, err
 }

@@ -2,14 +2,17 @@ package launch
 
 import (
 	"context"
+	"errors"
 	"maps"
 	"net"
 	"os"
 	"syscall"
+	"time"
 
 	"millrace/internal/daemon"
 	"millrace/internal/errs"
 	"millrace/internal/upgrade"
+	"millrace/launch/process"
 )
 
 // The names in upgrade.State, beside those of listeners.
@@ -19,7 +22,9 @@ const (
 	madeMountPointNote = "made_mount_point"
 )
 
-// resources opens what a process keeps through upgrades: the lock of its data directory, and its TCP listeners.
+const orphanTimeout = 3 * time.Second
+
+// resources opens what a process keeps through upgrades and crashes: the lock of its data directory, and its TCP listeners.
 // So ports that the system chose stay the same, and connections wait instead of being refused.
 type resources struct {
 	process *upgrade.Process
@@ -52,12 +57,32 @@ func (r *resources) listen(ctx context.Context, name string, e daemon.Endpoint) 
 func (r *resources) lock(dir, setting string) (l *daemon.Lock, err error) {
 	var f *os.File
 	if inherited := r.process.Inherited().Files[lockFiles]; inherited == nil {
-		l, err = daemon.LockDir(dir, setting)
+		l, err = r.lockAnew(dir, setting)
 	} else if f, err = upgrade.Dup(inherited[0]); err == nil {
 		l, err = daemon.LockFileOf(dir, setting, f)
 	}
-	r.open[lockFiles] = l
+	if r.open[lockFiles] = l; err == nil {
+		err = l.SetHolder(r.mainPID())
+	}
 	return l, err
+}
+
+// lockAnew waits for the child of a supervisor that was killed, which ends a moment after that.
+func (r *resources) lockAnew(dir, setting string) (*daemon.Lock, error) {
+	for until := time.Now().Add(orphanTimeout); ; <-time.After(process.Poll) {
+		l, err := daemon.LockDir(dir, setting)
+		if !errors.Is(err, errs.Busy) || !r.process.Supervised() || daemon.Running(dir) != nil || time.Now().After(until) {
+			return l, err
+		}
+	}
+}
+
+// mainPID is the process that the user or the service manager has started.
+func (r *resources) mainPID() int {
+	if r.process.Supervised() {
+		return os.Getppid()
+	}
+	return os.Getpid()
 }
 
 // copyTo adds a copy of each.

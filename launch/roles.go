@@ -95,7 +95,13 @@ const managerEnv = "NOTIFY_SOCKET"
 
 // notify reports a state to systemd, if this process is a service.
 func (n *node) notify(ctx context.Context, s daemon.State) {
-	if err := n.manager.Tell(context.WithoutCancel(ctx), s); err != nil {
+	var err error
+	if n.deps.Process.Supervised() {
+		err = n.deps.Process.Notify(string(s))
+	} else {
+		err = n.manager.Tell(context.WithoutCancel(ctx), s)
+	}
+	if err != nil {
 		n.log.WarnContext(ctx, "cannot notify the service manager", "state", s, "err", err)
 	}
 }

@@ -51,11 +51,11 @@ func (l Limits) environ(own Environ, memoryTier size.Bytes) []string {
 
 // cgroups returns where to create the instances' cgroups. If it is nil, only the Go runtime
 // enforces the limits.
-func (l Limits) cgroups(ctx context.Context, log *slog.Logger, again bool) *daemon.Cgroups {
+func (l Limits) cgroups(ctx context.Context, log *slog.Logger, again bool, mainPID int) *daemon.Cgroups {
 	if l == (Limits{}) {
 		return nil
 	}
-	groups, err := daemon.OwnCgroups(again)
+	groups, err := daemon.OwnCgroups(again, mainPID)
 	if err != nil {
 		log.InfoContext(ctx, "cgroups are unavailable: only GOMEMLIMIT and GOMAXPROCS limit the instances", "reason", err)
 		return nil
@@ -82,7 +82,7 @@ func (c *localCluster) startInstances(ctx context.Context) error {
 		return err
 	}
 	defer c.keepSession(ctx, c.masters, c.resources.mount())()
-	cgroups, logs := c.wanted.Limits.cgroups(ctx, c.log, c.resumes), &supervisor.Output{W: c.deps.Output}
+	cgroups, logs := c.wanted.Limits.cgroups(ctx, c.log, c.resumes, c.resources.mainPID()), &supervisor.Output{W: c.deps.Output}
 	for _, role := range []string{roleMaster, roleWorker} {
 		if err := c.supervise(ctx, layout.Of(role), cgroups, logs); err != nil {
 			return err

@@ -27,6 +27,7 @@ func metadata(s Sizes) []work.Row {
 	return []work.Row{
 		row("tree", tree, systems{ours}, find("cold", tree, "-ls"), find("warm", tree, "-ls"), work.DropNames, find("names dropped", tree, "-ls")),
 		scenario.Remount(tree, ours),
+		scenario.Crash(tree, ours),
 		row("flat", flat, systems{ours}, find("cold", flat, "-ls"), find("again", flat, "-ls"), find("without attributes", flat)),
 		row("lookups", few, systems{ours, system.Disk()}, work.Untimed(work.Walk(few)),
 			forgotten("stat", work.Stat(few)),

@@ -78,3 +78,16 @@ func (n Needs) bindingFlags(write string, options ...string) (flags []string) {
 func (m Machine) millraceEnv(e rig.Endpoint) []string {
 	return slices.Concat(Env(e), []string{"MILLRACE_CLUSTER_LOG_LEVEL=warn"}, m.Env)
 }
+
+// CrashMount kills the serving process of each mount, and returns when they answer again.
+func (in *Instance) CrashMount(ctx context.Context) error {
+	for _, p := range in.processes {
+		if p.MountPoint == "" {
+			continue
+		}
+		if _, err := p.Crash(ctx); err != nil {
+			return err
+		}
+	}
+	return nil
+}

@@ -24,6 +24,9 @@ func newMountCommand(a *app) *cobra.Command {
 		Short: "Mount the namespace on a local directory with FUSE",
 		Args:  cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
+			if !background && a.process.NeedsSupervisor(a.args) {
+				return a.supervise(cmd.Context(), false)
+			}
 			s, _, err := a.settings(cmd, bind)
 			if err != nil {
 				return err
@@ -63,6 +66,15 @@ func newMountCommand(a *app) *cobra.Command {
 	f.String("data-dir", "", "`DIR` for lock files, addresses and logs")
 	f.String("http-listen", "", "`HOST:PORT` of /metrics, /healthz, /readyz and /debug/pprof")
 	return c
+}
+
+// supervise leaves the command to a child. It reads no configuration, which may be a pipe.
+func (a *app) supervise(ctx context.Context, withRoles bool) error {
+	status, err := launch.Supervise(ctx, launch.Deps{Process: a.process, Environ: a.environ, Output: a.stderr}, withRoles)
+	if err == nil && status != exitOK {
+		return exitError(status)
+	}
+	return err
 }
 
 // isMounted reports whether a path of a cluster is mounted at a mount point and

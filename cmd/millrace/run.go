@@ -46,9 +46,12 @@ func run(ctx context.Context, args []string, stdin io.Reader, stdout, stderr io.
 	}
 	var usage usageError
 	var wrong *launch.SettingsError
+	var status exitError
 	switch {
 	case err == nil:
 		return exitOK
+	case errors.As(err, &status):
+		return int(status)
 	case errors.As(err, &usage), errors.As(err, &wrong):
 		_, _ = fmt.Fprintf(stderr, "millrace: %s\nusage: %s\n", errorText(err), cmd.UseLine())
 		return exitUsage
@@ -62,6 +65,11 @@ func run(ctx context.Context, args []string, stdin io.Reader, stdout, stderr io.
 
 // errReported is a failure that has already been printed.
 var errReported = errors.New("failed")
+
+// exitError is the exit status of a child, which has said why.
+type exitError int
+
+func (e exitError) Error() string { return fmt.Sprint("exit status ", int(e)) }
 
 // usageError is a wrong command line.
 type usageError struct{ err error }

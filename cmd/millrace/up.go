@@ -84,6 +84,9 @@ start, but the masters and their addresses cannot change. For the copies of nati
 worker counts as a host, although they share this one's disk.`,
 		Args: cobra.RangeArgs(1, 2),
 		RunE: func(cmd *cobra.Command, args []string) error {
+			if len(args) > 1 && !u.background && a.process.NeedsSupervisor(a.args) {
+				return a.supervise(cmd.Context(), true)
+			}
 			s, loaded, err := a.settings(cmd, bindings{"memory": "worker.memory"})
 			if err != nil {
 				return err

@@ -4,7 +4,8 @@
 // Each volume of each pod has one process, `millrace mount`. That mounts in the mounter's
 // data directory, and the mounter binds the mount to the target that the kubelet named.
 //
-// When such a process dies, a new one is started, and its mount is bound over the dead
+// That process is a supervisor, and replaces its serving child by itself.
+// When it dies too, a new one is started, and its mount is bound over the dead
 // one, from where the kernel propagates it into the containers. Programs wait meanwhile
 // instead of failing; connection.go and standin.go say how.
 //

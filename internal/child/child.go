@@ -2,7 +2,7 @@
 // benchmarks and tools that start servers: their children must not outlive them, however they
 // exit.
 //
-// Invariants: a child is in a process group of its own, so that a Ctrl-C at
+// Invariants: a child of Start is in a process group of its own, so that a Ctrl-C at
 // the terminal reaches its starter alone; the kernel ends it when its starter
 // dies; it is waited for exactly once.
 package child
@@ -27,12 +27,17 @@ type Process struct {
 // Start starts a command. The child is killed when this process dies, or gets
 // the Pdeathsig that cmd.SysProcAttr asks for. A context of the command ends
 // it as package exec says.
-func Start(cmd *exec.Cmd) (*Process, error) {
+func Start(cmd *exec.Cmd) (*Process, error) { return start(cmd, true) }
+
+// StartInGroup is Start for a child that shares this process's group, and so its terminal.
+func StartInGroup(cmd *exec.Cmd) (*Process, error) { return start(cmd, false) }
+
+func start(cmd *exec.Cmd, ownGroup bool) (*Process, error) {
 	attr := syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	if cmd.SysProcAttr != nil {
 		attr = *cmd.SysProcAttr
 	}
-	attr.Setpgid = true
+	attr.Setpgid = ownGroup
 	cmd.SysProcAttr = &attr
 	p := &Process{cmd: cmd, done: make(chan struct{})}
 	started := make(chan error, 1)
@@ -78,6 +83,9 @@ func (p *Process) Running() bool {
 		return true
 	}
 }
+
+// Signal sends one, unless the child has ended.
+func (p *Process) Signal(s os.Signal) { _ = p.cmd.Process.Signal(s) }
 
 // Kill ends the child as kill -9 does, and waits until it is gone.
 func (p *Process) Kill() {

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"fmt"
-	"os"
 	"path/filepath"
 	"syscall"
 	"time"
@@ -42,13 +41,8 @@ func stopped(pid int, orBlocked bool) bool {
 	var states []byte
 	threads, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/stat", pid)) // the pattern is well-formed
 	for _, name := range threads {
-		stat, err := os.ReadFile(name)
-		if err != nil {
-			continue // it has ended
-		}
-		// The state follows the program's name, which is in parentheses and may hold any.
-		if at := bytes.LastIndexByte(stat, ')') + 2; at < len(stat) {
-			states = append(states, stat[at])
+		if fields := statOf(name); len(fields) > 0 {
+			states = append(states, fields[0]...)
 		}
 	}
 	return len(bytes.Trim(states, "TZ")) == 0 || orBlocked && bytes.ContainsRune(states, 'T') && len(bytes.Trim(states, "TZD")) == 0

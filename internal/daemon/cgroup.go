@@ -25,8 +25,8 @@ type Cgroups struct{ dir string }
 // OwnCgroups returns the groups below that of this process, if it may make any.
 // To that end the process moves into a group of its own, "supervisor", since
 // only leaves hold processes. errs.Unsupported says that there are none here.
-// again says that it has moved already, before an upgrade.
-func OwnCgroups(again bool) (*Cgroups, error) {
+// again says that it has moved already, before an upgrade. Others move with it.
+func OwnCgroups(again bool, others ...int) (*Cgroups, error) {
 	text, err := os.ReadFile("/proc/self/cgroup")
 	if err != nil {
 		return nil, errs.Wrap(err, "read", "/proc/self/cgroup")
@@ -36,13 +36,13 @@ func OwnCgroups(again bool) (*Cgroups, error) {
 			if again {
 				path = strings.TrimSuffix(path, "/supervisor")
 			}
-			return cgroupsAt(filepath.Join("/sys/fs/cgroup", path))
+			return cgroupsAt(filepath.Join("/sys/fs/cgroup", path), others...)
 		}
 	}
 	return nil, errs.E(errs.Unsupported, "use control groups", "", errors.New("this process is in none of version 2"))
 }
 
-func cgroupsAt(dir string) (*Cgroups, error) {
+func cgroupsAt(dir string, others ...int) (*Cgroups, error) {
 	have, err := os.ReadFile(filepath.Join(dir, "cgroup.controllers"))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, errs.E(errs.Unsupported, "use control groups", dir, errors.New("there are none of version 2"))
@@ -56,21 +56,24 @@ func cgroupsAt(dir string) (*Cgroups, error) {
 		}
 	}
 	g := &Cgroups{dir: dir}
-	if err := g.enter("supervisor"); err != nil {
+	if err := g.enter("supervisor", others); err != nil {
 		return nil, err
 	}
 	if err := g.set("", "cgroup.subtree_control", "+memory +cpu"); err != nil {
-		return nil, errors.Join(err, g.set("", "cgroup.procs", strconv.Itoa(os.Getpid())))
+		return nil, errors.Join(err, g.enter("", others))
 	}
 	return g, nil
 }
 
-// enter moves this process into a group.
-func (g *Cgroups) enter(name string) error {
+// enter moves this process and others into a group.
+func (g *Cgroups) enter(name string, others []int) (err error) {
 	if err := os.MkdirAll(filepath.Join(g.dir, name), 0o755); err != nil {
 		return errs.Wrap(err, "make control group", name)
 	}
-	return g.set(name, "cgroup.procs", strconv.Itoa(os.Getpid()))
+	for _, pid := range append(others, os.Getpid()) {
+		err = errors.Join(err, g.set(name, "cgroup.procs", strconv.Itoa(pid)))
+	}
+	return err
 }
 
 func (g *Cgroups) set(name, file, value string) error {

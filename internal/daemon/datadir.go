@@ -55,11 +55,19 @@ func LockFileOf(dir, setting string, f *os.File) (*Lock, error) {
 		}
 		return nil, errs.E(errs.Busy, "lock data directory", dir, fmt.Errorf("in use by %s", who)).WithHint("choose another with " + setting)
 	}
-	err := errors.Join(f.Truncate(0), writeAt(f, strconv.Itoa(os.Getpid())+"\n"))
-	if err != nil && !errors.Is(err, syscall.ENOSPC) { // on a full disk the lock holds without a name in it
+	l := &Lock{f: f}
+	if err := l.SetHolder(os.Getpid()); err != nil {
 		return nil, errors.Join(errs.Wrap(err, "lock data directory", dir), f.Close())
 	}
-	return &Lock{f: f}, nil
+	return l, nil
+}
+
+// SetHolder names the process that one has to stop to free the lock.
+func (l *Lock) SetHolder(pid int) error {
+	if err := errors.Join(l.f.Truncate(0), writeAt(l.f, strconv.Itoa(pid)+"\n")); !errors.Is(err, syscall.ENOSPC) {
+		return err
+	}
+	return nil // on a full disk the lock holds without a name in it
 }
 
 func writeAt(f *os.File, s string) error {

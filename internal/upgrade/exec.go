@@ -59,11 +59,14 @@ func (p *Process) Check(ctx context.Context, binary string, format int) error {
 	return nil
 }
 
-// Prepare returns the Files with which each State begins. from gets the Outcome.
+// Prepare returns the Files with which each State begins. from, unless it is nil, gets the Outcome.
 func Prepare(from *Conn) (Files, error) {
 	binary, err := os.OpenFile(ownBinary, unix.O_PATH, 0)
 	if err != nil {
 		return nil, err
+	}
+	if from == nil {
+		return Files{oldBinary: {binary}}, nil
 	}
 	reply, err := Dup(from.socket)
 	if err != nil {
@@ -102,27 +105,48 @@ func (p *Process) revert(ctx context.Context, m *manifest, why error) error {
 	return errors.Join(why, p.exec(ctx, pathOf(m.Files[oldBinary][0]), m))
 }
 
-func (p *Process) exec(ctx context.Context, binary string, m *manifest) error {
+// leaveOpen returns the manifest as a file. Its Files stay open in a program that is executed.
+func (m *manifest) leaveOpen(ctx context.Context) (*os.File, error) {
 	m.Stop, m.Descriptors = m.Stop || ctx.Err() != nil, make(map[string][]uintptr)
 	for name, group := range m.Files {
 		for _, f := range group {
 			m.Descriptors[name] = append(m.Descriptors[name], keepOpen(f))
 		}
 	}
+	return m.write()
+}
+
+func (m *manifest) write() (*os.File, error) {
 	f, err := MemoryFile()
+	if err != nil {
+		return nil, err
+	}
+	if err := json.NewEncoder(f).Encode(m); err != nil {
+		return nil, errors.Join(err, f.Close())
+	}
+	return f, nil
+}
+
+// pass returns an environment with a variable that names a file, if there is one, which then stays open.
+func pass(environ []string, name string, f *os.File) []string {
+	if f == nil {
+		return environ
+	}
+	return append(slices.Clip(environ), fmt.Sprint(name, "=", keepOpen(f)))
+}
+
+func (p *Process) exec(ctx context.Context, binary string, m *manifest) error {
+	f, err := m.leaveOpen(ctx)
 	if err != nil {
 		return err
 	}
 	defer f.Close()
-	if err := json.NewEncoder(f).Encode(m); err != nil {
-		return err
-	}
 	args := strings.Split(string(m.Args), "\x00")
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
 	defer runtime.KeepAlive(m)
 	_ = unix.Prctl(unix.PR_SET_PDEATHSIG, uintptr(parentDeathSignal), 0, 0, 0) // the signal is valid
-	return errs.Wrap(unix.Exec(binary, args, append(slices.Clone(p.environ), fmt.Sprint(manifestEnv, "=", keepOpen(f)))), "execute", binary)
+	return errs.Wrap(unix.Exec(binary, args, pass(pass(p.environ, manifestEnv, f), supervisorEnv, p.supervisor)), "execute", binary)
 }
 
 func keepOpen(f *os.File) uintptr {

@@ -19,12 +19,14 @@ import (
 const (
 	// manifestEnv names the descriptor of the manifest.
 	manifestEnv = "_MILLRACE_UPGRADE"
+	// supervisorEnv names the socket to the supervisor.
+	supervisorEnv = "_MILLRACE_SUPERVISOR"
 	// checkEnv has the format of the state that a binary is asked about. It answers with checkPassed.
 	checkEnv    = "_MILLRACE_UPGRADE_CHECK"
 	checkPassed = "can take over"
 
 	// The package's own Files.
-	oldBinary, requester = "binary", "requester"
+	oldBinary, requester, deposited = "binary", "requester", "manifest"
 )
 
 // Files are what a successor inherits, by name.
@@ -61,12 +63,15 @@ type manifest struct {
 	Stop        bool                 `json:"stop"`    // a signal has come meanwhile
 }
 
-// Process is this process, as a successor and as a predecessor. Inherited, ReadConfig, Checking and Revert
+// Process is this process, as a successor and as a predecessor. Inherited, ReadConfig, Checking, Supervised and Revert
 // take nil for one that is never upgraded.
 type Process struct {
 	argv, environ []string
 	check         int
 	config        []byte
+
+	supervisor *os.File // a socket; nil without one
+	telling    sync.Mutex
 
 	mu          sync.Mutex
 	inherited   *manifest // nil unless a Commit is due
@@ -84,11 +89,15 @@ func Begin(ctx context.Context, argv, environ []string, drop ...string) (*Proces
 			p.check, _ = strconv.Atoi(value)
 		case name == manifestEnv:
 			fd, _ = strconv.Atoi(value)
+		case name == supervisorEnv:
+			socket, _ := strconv.Atoi(value)
+			unix.CloseOnExec(socket)
+			p.supervisor = os.NewFile(uintptr(socket), "supervisor")
 		case !slices.Contains(drop, name):
 			p.environ = append(p.environ, kv)
 		}
 	}
-	_, _ = os.Unsetenv(manifestEnv), os.Unsetenv(checkEnv) // the names are valid
+	_, _, _ = os.Unsetenv(supervisorEnv), os.Unsetenv(manifestEnv), os.Unsetenv(checkEnv) // the names are valid
 	if fd == 0 {
 		return p, nil
 	}

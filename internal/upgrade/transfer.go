@@ -18,6 +18,41 @@ type part struct {
 	Error string `json:"error"`
 	Name  string `json:"name"`
 	State *State `json:"state"`
+	// Notice is for the service manager, and comes alone.
+	Notice string `json:"notice"`
+}
+
+// sendState sends the Files of those names with it.
+func (c *Conn) sendState(s State, names []string) error {
+	for _, name := range names {
+		for some := range slices.Chunk(s.Files[name], filesAtOnce) {
+			if err := c.send(part{Name: name}, some...); err != nil {
+				return err
+			}
+		}
+	}
+	return c.send(part{State: &s})
+}
+
+// receiveState returns the last part, which has a State unless it is a Notice.
+func (c *Conn) receiveState() (part, error) {
+	for files := (Files{}); ; {
+		var next part
+		some, err := c.receive(&next)
+		if len(some) > 0 {
+			files[next.Name] = append(files[next.Name], some...)
+		}
+		switch {
+		case err != nil || next.Error != "":
+			files.Close()
+			return next, cmp.Or(err, errors.New(next.Error))
+		case next.State != nil:
+			next.State.Files = files
+			return next, nil
+		case next.Notice != "":
+			return next, nil
+		}
+	}
 }
 
 // Give sends the state to another process, with the Files of those names, and returns nil when that has committed.
@@ -26,15 +61,8 @@ func (p *Process) Give(ctx context.Context, to *Conn, s State, names ...string) 
 	// After the shutdown its commit has either arrived, or fails.
 	timeout := time.AfterFunc(s.Timeout, func() { _, _ = to.socket.CloseRead(), to.socket.CloseWrite() })
 	defer timeout.Stop()
-	err := to.socket.SetDeadline(time.Time{})
-	for _, name := range names {
-		for some := range slices.Chunk(s.Files[name], filesAtOnce) {
-			err = cmp.Or(err, to.send(part{Name: name}, some...))
-		}
-	}
-	if err == nil {
-		err = to.send(part{State: &s})
-	}
+	p.Withdraw() // or a crash would leave two processes with the state
+	err := cmp.Or(to.socket.SetDeadline(time.Time{}), to.sendState(s, names))
 	if err == nil {
 		_, err = to.receive(&Outcome{})
 	}
@@ -51,20 +79,13 @@ func (p *Process) Take(ctx context.Context, dir string, format int) error {
 		return err
 	}
 	defer context.AfterFunc(ctx, func() { _ = from.Close() })()
-	files := Files{}
-	for err = from.send(Request{Format: format}); err == nil; {
-		var next part
-		var some []*os.File
-		some, err = from.receive(&next)
-		files[next.Name] = append(files[next.Name], some...)
-		if next.Error != "" {
-			err = errors.New(next.Error)
-		} else if next.State != nil {
-			next.State.Files = files
-			p.inherited, p.predecessor = &manifest{State: *next.State}, from
-			return nil
-		}
+	var last part
+	if err = from.send(Request{Format: format}); err == nil {
+		last, err = from.receiveState()
 	}
-	files.Close()
-	return errors.Join(err, from.Close())
+	if err != nil {
+		return errors.Join(err, from.Close())
+	}
+	p.inherited, p.predecessor = &manifest{State: *last.State}, from
+	return nil
 }

@@ -9,6 +9,8 @@ import (
 	"syscall"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"millrace/internal/child"
 	"millrace/internal/security"
 	"millrace/internal/wait"
@@ -57,6 +59,9 @@ func (p *Role) Address(name string) string { return p.addresses[name] }
 // PID returns the ID of the latest process. It was started.
 func (p *Role) PID() int { return p.process().PID() }
 
+// ServingPID is PID, but of a mount the child that its supervisor has now.
+func (p *Role) ServingPID() int { return child.Serving(p.PID()) }
+
 // Running reports whether it was started and has not ended.
 func (p *Role) Running() bool {
 	c := p.process()
@@ -68,8 +73,14 @@ func (p *Role) Wait() error { return p.process().Err() }
 
 // Kill ends it as kill -9 does and waits until it is gone.
 func (p *Role) Kill() {
-	if c := p.process(); c != nil {
-		c.Kill()
+	if c := p.process(); c != nil && c.Running() {
+		serving, err := unix.PidfdOpen(p.ServingPID(), 0) // it dies with its supervisor
+		if c.Kill(); err == nil {
+			defer unix.Close(serving) //nolint:errcheck // it was only polled
+			for err = unix.EINTR; errors.Is(err, unix.EINTR); {
+				_, err = unix.Poll([]unix.PollFd{{Fd: int32(serving), Events: unix.POLLIN}}, int(stopTimeout.Milliseconds()))
+			}
+		}
 	}
 }
 
@@ -86,10 +97,10 @@ func (p *Role) Terminate(timeout time.Duration) error {
 }
 
 // Pause stops it as SIGSTOP does: its sockets stay open and nobody answers.
-func (p *Role) Pause() error { return child.Pause(p.PID()) }
+func (p *Role) Pause() error { return child.Pause(p.ServingPID()) }
 
 // Resume lets it go on.
-func (p *Role) Resume() error { return syscall.Kill(p.PID(), syscall.SIGCONT) }
+func (p *Role) Resume() error { return syscall.Kill(p.ServingPID(), syscall.SIGCONT) }
 
 // Poll is how often something is asked for that cannot be waited for.
 const Poll = 20 * time.Millisecond

@@ -34,7 +34,7 @@
 //     it did (answers.go).
 //   - Disks: a worker's is full; a bit of a cached file flips; a DataNode is
 //     frozen.
-//   - Mounts, beside all else: SIGSTOP for 15 to 23 s, which ends the lease of their locks.
+//   - Mounts, beside all else: kill -9; SIGSTOP for 15 to 23 s, which ends the lease of their locks.
 //
 // One of each of the four groups, masters, workers, under-stores and disks, goes
 // wrong at a time, so that a majority of the masters and two workers are well, and
@@ -91,6 +91,13 @@
 // by the command line, each of whom must get one version that may be current. The cache holds a
 // quarter of the data on a disk and an eighth in memory. Others fill both up, the disk loses what
 // was written to it, and S3 fails as above. It needs root.
+//
+// # The profile maintenance
+//
+// Three hosts have a master, a worker, a hard mount and a PyTorch job each (job.py). Every process is replaced
+// by another build, and the masters are away for half of the duration. No call may fail, and logs and
+// checkpoints must be those of the same training in memory. Then two mounts are each handed over 100 times
+// and killed 100 times under readers, whose failed calls are counted. It needs root and PyTorch.
 //
 // # Where
 //

@@ -137,7 +137,7 @@ func (w *world) keepRaising(ctx context.Context, l *locker, rng *rand.Rand) erro
 	return nil
 }
 
-// troubleMounts pauses mounts for about their lease or longer, if possible while they hold a lock.
+// troubleMounts kills mounts, or pauses them for about their lease or longer, if possible while they hold a lock.
 func (w *world) troubleMounts(ctx context.Context, rng *rand.Rand) error {
 	for len(w.mounts) > 0 && trial.Sleep(ctx, trial.Between(rng, 5*time.Second, 30*time.Second)) {
 		m := w.mounts[rng.IntN(len(w.mounts))]
@@ -145,6 +145,13 @@ func (w *world) troubleMounts(ctx context.Context, rng *rand.Rand) error {
 			if held, _ := m.Metric(ctx, "millrace_fuse_locks"); held > 0 {
 				break
 			}
+		}
+		if rng.IntN(2) == 0 {
+			w.log.HappenTo(m.Name, "kill -9 a mount")
+			if _, err := m.Crash(context.WithoutCancel(ctx)); err != nil {
+				return err
+			}
+			continue
 		}
 		w.log.HappenTo(m.Name, "SIGSTOP a mount")
 		if err := m.Pause(); err != nil {

@@ -23,7 +23,7 @@ const settle = 2 * time.Minute
 
 func main() {
 	opener.Main()
-	if !hosts.Inside() && !slices.Contains(os.Args, "soak") {
+	if !hosts.Inside() && !slices.Contains(os.Args, "soak") && !slices.Contains(os.Args, "maintenance") {
 		// This fetches Hadoop's jars while there is a network. startHDFS tells of a failure.
 		_ = testenv.HadoopFS.Missing()
 	}
@@ -36,6 +36,8 @@ type options struct {
 	duration time.Duration
 	seed     uint64
 	binary   string
+	next     string
+	python   string
 	readers  int
 	writers  int
 	kills    int
@@ -48,10 +50,12 @@ type options struct {
 func run(ctx context.Context, args []string) (err error) {
 	var o options
 	f := flag.NewFlagSet("chaos", flag.ContinueOnError)
-	f.StringVar(&o.profile, "profile", "chaos", "chaos, or soak: one host whose objects change")
+	f.StringVar(&o.profile, "profile", "chaos", "chaos; soak: one host whose objects change; or maintenance: upgrades under a job")
 	f.DurationVar(&o.duration, "duration", 10*time.Minute, "how long, without start and end")
 	f.Uint64Var(&o.seed, "seed", rand.Uint64(), "of all decisions")
 	f.StringVar(&o.binary, "binary", "bin/millrace", "the program")
+	f.StringVar(&o.next, "next", "bin/millrace-next", "the build to which maintenance upgrades")
+	f.StringVar(&o.python, "python", "python3", "an interpreter with PyTorch, for maintenance")
 	f.IntVar(&o.readers, "readers", 4, "concurrent readers")
 	f.IntVar(&o.writers, "writers", 4, "concurrent writers with write=through, and as many with write=back and to the native under-store; half of them on mounts")
 	f.IntVar(&o.kills, "kills", 10, "kills of the leader at least; what chance leaves out is done at the end")
@@ -62,13 +66,16 @@ func run(ctx context.Context, args []string) (err error) {
 	if err := f.Parse(args); err != nil {
 		return err
 	}
-	if o.profile != "chaos" && o.profile != "soak" {
-		return fmt.Errorf("-profile %q: want chaos or soak", o.profile)
+	if !slices.Contains([]string{"chaos", "soak", "maintenance"}, o.profile) {
+		return fmt.Errorf("-profile %q: want chaos, soak or maintenance", o.profile)
 	}
-	if o.only != "" && (o.profile == "soak" || !slices.Contains([]string{"masters", "workers", "store", "disks", "mounts"}, o.only)) {
+	if o.only != "" && (o.profile != "chaos" || !slices.Contains([]string{"masters", "workers", "store", "disks", "mounts"}, o.only)) {
 		return fmt.Errorf("-only %q: want masters, workers, store, disks or mounts, and the profile chaos", o.only)
 	}
 	if o.binary, err = filepath.Abs(o.binary); err != nil {
+		return err
+	}
+	if o.next, err = filepath.Abs(o.next); err != nil {
 		return err
 	}
 	fmt.Printf("%s for %v, seed %d, security required: %v\n", o.profile, o.duration, o.seed, o.secure && o.profile == "chaos")
@@ -90,8 +97,11 @@ func runHere(ctx context.Context, o options) (err error) {
 		err = errors.Join(err, w.demolish(err != nil && o.keep))
 	}()
 	var p profile = clusterProfile{w}
-	if o.profile == "soak" {
+	switch o.profile {
+	case "soak":
 		p = &soak{world: w}
+	case "maintenance":
+		p = &maintenance{w, o.binary, o.next, o.python, o.duration}
 	}
 	if err := p.start(ctx, o); err != nil {
 		return err

@@ -80,7 +80,9 @@ func (w *world) play(ctx context.Context, p plan, o options) error {
 // tell prints how far it is.
 func (w *world) tell(ctx context.Context, _ *rand.Rand) error {
 	for trial.Sleep(ctx, 30*time.Second) {
-		w.log.Say("%d reads, %d MiB compared", w.tally.reads.Load(), w.tally.bytes.Load()>>20)
+		if reads := w.tally.reads.Load(); reads > 0 {
+			w.log.Say("%d reads, %d MiB compared", reads, w.tally.bytes.Load()>>20)
+		}
 	}
 	return nil
 }

@@ -7,6 +7,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -18,6 +19,7 @@ import (
 	"millrace/internal/must"
 	"millrace/internal/testenv"
 	"millrace/internal/testmode"
+	"millrace/internal/wait"
 	launcher "millrace/launch"
 	"millrace/launch/process"
 	"millrace/test/harness"
@@ -69,9 +71,10 @@ func TestRemountKeepsWhatIsOpen(t *testing.T) {
 		check := beginUses(t, o.dir, o.other)
 		mark := filepath.Join(t.TempDir(), "ran")
 		must.OK(t, remount(t, o.mount, otherBinary(t, o.mount, fmt.Sprintf("echo $$ >%q", mark))))
-		wantFile(t, mark, fmt.Appendln(nil, o.mount.PID()))
+		wantFile(t, mark, fmt.Appendln(nil, o.mount.ServingPID()))
 		wantRefusal(t, remount(t, o.mount, "/bin/true"), "cannot take over")
 		wantRefusal(t, remount(t, o.mount, otherBinary(t, o.mount, `set -- "$@" --unknown`)), "the old one continues: unknown flag")
+		wantRefusal(t, remount(t, o.mount, otherBinary(t, o.mount, `kill -9 $$`)), "has crashed (signal: killed), so the old one continues")
 		check()
 	})
 }
@@ -127,6 +130,16 @@ func TestRemountsUnderLoad(t *testing.T) {
 		for i := range 3 {
 			all.Go(func() error { return churn(fmt.Sprint(o.dir, i), &done) })
 		}
+		all.Go(func() error { // the kernel then interrupts requests, also while the old process leaves them
+			for !done.Load() && wait.For(t.Context(), time.Millisecond) == nil {
+				threads, _ := os.ReadDir("/proc/self/task")
+				for _, thread := range threads {
+					id, _ := strconv.Atoi(thread.Name())
+					_ = unix.Tgkill(os.Getpid(), id, unix.SIGURG)
+				}
+			}
+			return nil
+		})
 		var err error
 		for range testmode.Size(1, 12) {
 			err = errors.Join(err, remount(t, o.mount, o.mount.Program.Binary))
@@ -136,31 +149,42 @@ func TestRemountsUnderLoad(t *testing.T) {
 	})
 }
 
-func TestRemountOfUp(t *testing.T) {
-	testenv.Require(t, testenv.Fuse)
+func TestRemountAndCrashOfUp(t *testing.T) {
 	for _, flags := range []string{"--ufs-opt write=through", "--ufs-opt write=back", "", "--num-masters 3 --num-workers 2"}[:testmode.Size(1, 4)] {
 		t.Run(flags, func(t *testing.T) {
-			dir, err := os.MkdirTemp("/var/tmp", "millrace") //nolint:usetesting // as in prepareNative
-			must.OK(t, err)
-			t.Cleanup(func() { must.OK(t, os.RemoveAll(dir)) })
-			uri, program := "native:", process.Program{Binary: binary}
-			if strings.Contains(flags, "write") {
-				uri = "file://" + t.TempDir()
-			}
-			up := harness.NewUp(program, dir+"/up", uri, dir+"/one", append(strings.Fields(flags), "--cache", dir+"/cache:512MiB")...)
-			up.EndWith(t)
-			must.OK(t, errors.Join(up.Launch(bounded(t)), os.Mkdir(dir+"/two", 0o755)))
-			other, err := program.Start(bounded(t), "mount", process.MountDir(dir, dir+"/two"), io.Discard, dir+"/two", "--masters", up.Masters, "--data-dir", dir, "--http-listen", "127.0.0.1:0")
-			must.OK(t, err)
-			t.Cleanup(func() { _ = other.Terminate(time.Minute) })
+			up, other, dir := startUp(t, flags)
 			check := beginUses(t, dir+"/one/", dir+"/two/")
 			must.OK(t, remount(t, up.Process, binary))
 			if testmode.Size(0, 1) > 0 {
 				wantRefusal(t, remount(t, up.Process, otherBinary(t, up.Process, `set -- "$@" --cache /dev/null/x:1GiB`)), "the old one continues")
 			}
 			check()
+			must.OK(t, os.Mkdir(dir+"/one/crash", 0o755))
+			check = beginUses(t, dir+"/one/crash/", dir+"/two/crash/", useLostWriters, useSyncedWriter, useReaders, useDirectory, useLocks)
+			crashMount(t, up.Process)
+			check()
 			must.OK(t, errors.Join(other.Terminate(time.Minute), up.Terminate(time.Minute)))
 			wantError(t, second(os.Stat(dir+"/one")), unix.ENOENT)
 		})
 	}
+}
+
+// startUp runs `up` with its mount at dir/one, and another mount at dir/two.
+func startUp(t *testing.T, flags string) (*harness.Up, *process.Role, string) {
+	t.Helper()
+	testenv.Require(t, testenv.Fuse)
+	dir, err := os.MkdirTemp("/var/tmp", "millrace") //nolint:usetesting // as in prepareNative
+	must.OK(t, err)
+	t.Cleanup(func() { must.OK(t, os.RemoveAll(dir)) })
+	uri, program := "native:", process.Program{Binary: binary}
+	if strings.Contains(flags, "write") {
+		uri = "file://" + t.TempDir()
+	}
+	up := harness.NewUp(program, dir+"/up", uri, dir+"/one", append(strings.Fields(flags), "--cache", dir+"/cache:512MiB")...)
+	up.EndWith(t)
+	must.OK(t, errors.Join(up.Launch(bounded(t)), os.Mkdir(dir+"/two", 0o755)))
+	other, err := program.Start(bounded(t), "mount", process.MountDir(dir, dir+"/two"), io.Discard, dir+"/two", "--masters", up.Masters, "--data-dir", dir, "--http-listen", "127.0.0.1:0")
+	must.OK(t, err)
+	t.Cleanup(func() { _ = other.Terminate(time.Minute) })
+	return up, other, dir
 }

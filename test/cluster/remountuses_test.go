@@ -18,11 +18,14 @@ import (
 // use begins something in a directory, and returns what checks it after a remount. other is that directory in a second mount.
 type use func(t *testing.T, dir, other string) (check func())
 
-// beginUses returns the checks of all.
-func beginUses(t *testing.T, dir, other string) (check func()) {
+// beginUses returns the checks of some, or else of all in this file.
+func beginUses(t *testing.T, dir, other string, uses ...use) (check func()) {
 	t.Helper()
 	var checks []func()
-	for _, begin := range []use{useWriters, useReaders, useRemoved, useMapping, useDirectory, useLocks} {
+	if uses == nil {
+		uses = []use{useWriters, useReaders, useRemoved, useMapping, useDirectory, useLocks}
+	}
+	for _, begin := range uses {
 		checks = append(checks, begin(t, dir, other))
 	}
 	return func() {

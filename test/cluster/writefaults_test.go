@@ -161,7 +161,7 @@ func TestWriteOverASlowLinkTakesBoundedMemory(t *testing.T) {
 		t.Errorf("the object has %d bytes, want %d", *head.ContentLength, size)
 	}
 	for _, p := range []*Process{mount, w.Workers()[0]} {
-		peak, err := rig.PeakRSS(p.PID())
+		peak, err := rig.PeakRSS(p.ServingPID())
 		must.OK(t, err)
 		if t.Logf("%s took %d MiB", p.Name, peak>>20); peak > most && !testmode.Race {
 			t.Errorf("%s took more than %d MiB for a file of %d", p.Name, most>>20, size>>20)

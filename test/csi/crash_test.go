@@ -37,6 +37,13 @@ func TestMountDies(t *testing.T) {
 	n.must(n.publish(readOnly))
 	stop := n.startContainer()
 	n.must(n.has("container/a", "a"))
+	dir, err := os.OpenRoot(n.path("container"))
+	n.must(err)
+	serving := child.Serving(n.mountProcesses()[0]) // its supervisor keeps the connection, and so the descriptor
+	n.must(unix.Kill(serving, unix.SIGKILL))
+	n.await("its end", func() bool { return unix.Kill(serving, 0) != nil })
+	_, err = dir.ReadFile("b")
+	n.must(errors.Join(err, dir.Close()))
 	for _, name := range []string{"a", "b", "c"} {
 		began := time.Now()
 		n.killMount()
@@ -56,7 +63,7 @@ func TestMountDiesUnderLookups(t *testing.T) {
 	stop := n.startContainer()
 	n.must(n.has("container/a", "a"))
 	pid := n.mountProcesses()[0]
-	n.must(child.Pause(pid))
+	n.must(child.Pause(child.Serving(pid)))
 	var calls errgroup.Group
 	calls.Go(func() error { return n.has("container/b", "b") })
 	calls.Go(func() error { return n.has("container/dir/f", "f") })

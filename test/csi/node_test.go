@@ -19,6 +19,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/status"
 
+	"millrace/internal/child"
 	"millrace/internal/must"
 	"millrace/internal/testenv"
 	"millrace/launch/process"
@@ -217,15 +218,16 @@ func (n *node) mountProcesses() (pids []int) {
 	return pids
 }
 
-// killMount returns when the process is gone.
+// killMount kills its supervisor, and returns when both processes are gone.
 func (n *node) killMount() {
 	n.t.Helper()
 	pids := n.mountProcesses()
 	if len(pids) != 1 {
 		n.t.Fatalf("the mounter has the children %v, want one", pids)
 	}
+	serving := child.Serving(pids[0])
 	n.must(unix.Kill(pids[0], unix.SIGKILL))
-	n.await("the end of the mount", func() bool { return unix.Kill(pids[0], 0) != nil })
+	n.await("the end of the mount", func() bool { return unix.Kill(pids[0], 0) != nil && threads(serving, "status", "VmRSS") == 0 })
 }
 
 func (n *node) wantEmpty(dirs ...string) {

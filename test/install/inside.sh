@@ -61,7 +61,7 @@ life() {
 	local replaced='find /proc/*/exe -lname "*/millrace (deleted)" 2>/dev/null | wc -l'
 	exec 3>/mnt/data/scratch/log
 	run "printf before, >&3 && $install /test/new/*.$kind && systemctl try-restart 'millrace@*'"
-	run "test \$($replaced) = 1 && systemctl reload mnt-data.mount && test \$($replaced) = 0"
+	run "test \$($replaced) = 2 && systemctl reload mnt-data.mount && test \$($replaced) = 1" # the supervisor stays
 	run 'echo after >&3'
 	exec 3>&-
 	run 'millrace cat /scratch/log | grep before,after && millrace rm /scratch/log'

@@ -38,17 +38,17 @@ func TestCluster(t *testing.T) {
 	o.wantPassthrough()
 
 	o.step("The plugin is deleted")
-	pid := o.ask(mounts)
+	pid := o.ask(mounts + " --newest")
 	o.run(kube+"delete pod"+component+"plugin", kube+"rollout status daemonset/millrace-plugin")
 	o.wantReading("reader")
-	o.run("test $(" + mounts + ") = " + pid)
+	o.run("test $(" + mounts + " --newest) = " + pid)
 
-	o.step("The mount's process is killed")
-	for range 3 {
-		o.run("kill -9 " + o.ask(mounts))
+	o.step("The mount's process is killed, and once its supervisor")
+	for _, which := range []string{" --newest", " --newest", " --oldest", " --newest"} {
+		o.run("kill -9 " + o.ask(mounts+which))
 		o.wantReading("reader")
 	}
-	o.run(kube + "logs daemonset/millrace-mounter | grep -o 'after=.*'")
+	o.run(kube + "logs daemonset/millrace-mounter | grep -oE '(after|pause)=.*'")
 
 	o.step("A second reader needs a master for each open, and a worker for each read")
 	o.run(millrace + "ufs apply /uncached s3://datasets/images freshness=always verify=always endpoint=http://$MILLRACE_K8S_NODE:9000" +

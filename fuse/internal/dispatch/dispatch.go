@@ -59,9 +59,17 @@ func (d *dispatcher) Readlink(cancel <-chan struct{}, in *gofuse.InHeader) ([]by
 
 func (d *dispatcher) Open(cancel <-chan struct{}, in *gofuse.OpenIn, out *gofuse.OpenOut) gofuse.Status {
 	if kernel.Writes(in.Flags) {
-		return d.changerOf(in.NodeId).OpenToWrite(cancel, in, out)
+		return d.opened(&in.InHeader, out, d.changerOf(in.NodeId).OpenToWrite(cancel, in, out))
 	}
-	return d.kindOf(in.NodeId).Open(cancel, in, out)
+	return d.opened(&in.InHeader, out, d.kindOf(in.NodeId).Open(cancel, in, out))
+}
+
+// opened follows each request that opens a file.
+func (d *dispatcher) opened(in *gofuse.InHeader, out *gofuse.OpenOut, status gofuse.Status) gofuse.Status {
+	if status == gofuse.OK {
+		d.Files.Record(out.Fh, in.Unique)
+	}
+	return status
 }
 
 func (d *dispatcher) OpenDir(cancel <-chan struct{}, in *gofuse.OpenIn, out *gofuse.OpenOut) gofuse.Status {
@@ -86,11 +94,11 @@ func (d *dispatcher) SetAttr(cancel <-chan struct{}, in *gofuse.SetAttrIn, out *
 }
 
 func (d *dispatcher) Create(cancel <-chan struct{}, in *gofuse.CreateIn, name string, out *gofuse.CreateOut) gofuse.Status {
-	return d.changerOf(in.NodeId).Create(cancel, in, name, out)
+	return d.opened(&in.InHeader, &out.OpenOut, d.changerOf(in.NodeId).Create(cancel, in, name, out))
 }
 
 func (d *dispatcher) Tmpfile(cancel <-chan struct{}, in *gofuse.CreateIn, out *gofuse.CreateOut) gofuse.Status {
-	return d.changerOf(in.NodeId).Tmpfile(cancel, in, out)
+	return d.opened(&in.InHeader, &out.OpenOut, d.changerOf(in.NodeId).Tmpfile(cancel, in, out))
 }
 
 func (d *dispatcher) Mknod(cancel <-chan struct{}, in *gofuse.MknodIn, name string, out *gofuse.EntryOut) gofuse.Status {

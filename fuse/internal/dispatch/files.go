@@ -135,6 +135,7 @@ func (d *dispatcher) Release(_ <-chan struct{}, in *gofuse.ReleaseIn) {
 	if !ok {
 		return
 	}
+	d.Files.Unrecord(h)
 	if f := h.Locks.Load(); f != nil {
 		_ = f.Release(in.Fh, d.descriptor(h)) // no program waits for it, and it was logged
 		f.Leave()

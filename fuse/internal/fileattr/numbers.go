@@ -1,6 +1,7 @@
 package fileattr
 
 import (
+	"cmp"
 	"math/rand/v2"
 	"slices"
 	"sync"
@@ -10,6 +11,7 @@ import (
 
 	"millrace/client"
 	"millrace/fuse/internal/kernel"
+	"millrace/internal/ledger"
 )
 
 // numbersKept is how many inode numbers are remembered at least; twice as many at most.
@@ -21,11 +23,20 @@ const numbersKept = 1 << 18
 // forgets what was not used for longest. The zero value is empty. It is safe for
 // concurrent use.
 type InodeNumbers struct {
+	Ledger *ledger.Ledger // may be nil
+
 	used atomic.Bool
 
 	mu         sync.Mutex
-	young, old map[uint64]uint64 // by derived number
+	young, old map[uint64]keptNumber // by derived number
 }
+
+type keptNumber struct {
+	number uint64
+	record ledger.Slot
+}
+
+type numberRecord struct{ Derived, Number uint64 }
 
 // NewNumber returns the inode number of a new file. It is none of those with a meaning.
 func NewNumber() uint64 { return kernel.RootID + 1 + rand.Uint64N(1<<62) }
@@ -37,12 +48,12 @@ func (m *InodeNumbers) Of(derived uint64) uint64 {
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if number, ok := m.young[derived]; ok {
-		return number
+	if k, ok := m.young[derived]; ok {
+		return k.number
 	}
-	if number, ok := m.old[derived]; ok {
-		m.put(derived, number)
-		return number
+	if k, ok := m.old[derived]; ok {
+		m.put(derived, k.number)
+		return k.number
 	}
 	return derived
 }
@@ -57,19 +68,33 @@ func (m *InodeNumbers) Set(derived, number uint64) {
 
 func (m *InodeNumbers) put(derived, number uint64) {
 	if m.young == nil || len(m.young) >= numbersKept {
-		m.old, m.young = m.young, make(map[uint64]uint64)
+		for _, k := range m.old {
+			m.Ledger.Erase(&k.record)
+		}
+		m.old, m.young = m.young, make(map[uint64]keptNumber)
 	}
-	m.young[derived] = number
+	k := keptNumber{number, cmp.Or(m.young[derived].record, m.old[derived].record)}
+	ledger.Put(m.Ledger, &k.record, numberRecord{derived, number})
+	delete(m.old, derived)
+	m.young[derived] = k
 }
 
 // Save returns pairs of a derived number and its replacement for a handover, the older ones first.
 func (m *InodeNumbers) Save() (pairs []uint64) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	for _, generation := range []map[uint64]uint64{m.old, m.young} {
-		for derived, number := range generation {
-			pairs = append(pairs, derived, number)
+	for _, generation := range []map[uint64]keptNumber{m.old, m.young} {
+		for derived, k := range generation {
+			pairs = append(pairs, derived, k.number)
 		}
+	}
+	return pairs
+}
+
+// RecoverNumbers returns what Save would have in a process that has crashed.
+func RecoverNumbers(old *ledger.Ledger) (pairs []uint64) {
+	for r := range ledger.All[numberRecord](old) {
+		pairs = append(pairs, r.Derived, r.Number)
 	}
 	return pairs
 }

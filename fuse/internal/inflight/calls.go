@@ -6,6 +6,7 @@
 // goes on, as an orphan.
 //
 // Invariants:
+//   - A change that a crashed process may have made is not made again: it fails (resent.go).
 //   - Only a request of a process that is dying becomes an orphan.
 //   - What the kernel's lock of a node would have kept behind an orphan stays behind it, and so do the node's
 //     FLUSH, RELEASE and FORGET, and any unlock. Reads never wait, since an orphan may need their pages.
@@ -42,6 +43,8 @@ const (
 
 // Calls are the requests under way.
 type Calls struct {
+	Crash *Crash // nil unless this process follows one
+
 	gate      *kernel.Gate
 	killable  bool
 	postponed sync.WaitGroup
@@ -131,6 +134,9 @@ func (s *Calls) enqueue(c *call) bool {
 func (s *Calls) do(c *call, handler func() gofuse.Status, undo ...func()) gofuse.Status {
 	s.enter()
 	defer s.gate.Leave()
+	if c.order == exclusive && s.mayBeDone(c.unique) {
+		return gofuse.EIO
+	}
 	if !s.killable {
 		return handler()
 	}

@@ -90,28 +90,35 @@ func (w wrapper) Link(cancel <-chan struct{}, in *gofuse.LinkIn, name string, ou
 }
 
 func (w wrapper) Unlink(cancel <-chan struct{}, in *gofuse.InHeader, name string) gofuse.Status {
+	w.doubt(in, in.NodeId, name)
 	return w.do(newCall(exclusive, cancel, in), func() gofuse.Status { return w.RawFileSystem.Unlink(cancel, in, name) })
 }
 
 func (w wrapper) Rmdir(cancel <-chan struct{}, in *gofuse.InHeader, name string) gofuse.Status {
+	w.doubt(in, in.NodeId, name)
 	return w.do(newCall(exclusive, cancel, in), func() gofuse.Status { return w.RawFileSystem.Rmdir(cancel, in, name) })
 }
 
 func (w wrapper) Rename(cancel <-chan struct{}, in *gofuse.RenameIn, from, to string) gofuse.Status {
+	w.doubt(&in.InHeader, in.NodeId, from)
+	w.doubt(&in.InHeader, in.Newdir, to)
 	return w.do(newCall(exclusive, cancel, &in.InHeader).and(in.Newdir), func() gofuse.Status { return w.RawFileSystem.Rename(cancel, in, from, to) })
 }
 
 func (w wrapper) Create(cancel <-chan struct{}, in *gofuse.CreateIn, name string, out *gofuse.CreateOut) gofuse.Status {
+	w.reopen(&in.InHeader)
 	return w.do(newCall(exclusive, cancel, &in.InHeader), func() gofuse.Status { return w.RawFileSystem.Create(cancel, in, name, out) },
 		func() { w.release(out.NodeId, out.Fh) }, func() { w.forget(&out.EntryOut) })
 }
 
 func (w wrapper) Tmpfile(cancel <-chan struct{}, in *gofuse.CreateIn, out *gofuse.CreateOut) gofuse.Status {
+	w.reopen(&in.InHeader)
 	return w.do(newCall(unordered, cancel, &in.InHeader), func() gofuse.Status { return w.RawFileSystem.Tmpfile(cancel, in, out) },
 		func() { w.release(out.NodeId, out.Fh) }, func() { w.forget(&out.EntryOut) })
 }
 
 func (w wrapper) Open(cancel <-chan struct{}, in *gofuse.OpenIn, out *gofuse.OpenOut) gofuse.Status {
+	w.reopen(&in.InHeader)
 	return w.do(newCall(exclusiveIf(in.Flags&syscall.O_TRUNC != 0), cancel, &in.InHeader), func() gofuse.Status { return w.RawFileSystem.Open(cancel, in, out) },
 		func() { w.release(in.NodeId, out.Fh) })
 }

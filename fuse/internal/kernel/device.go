@@ -1,12 +1,12 @@
 package kernel
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
 	"log/slog"
 	"os"
-	"reflect"
 	"strconv"
 	"strings"
 	"syscall"
@@ -18,15 +18,13 @@ import (
 	"millrace/internal/upgrade"
 )
 
-const notifyResend = 7
+const (
+	notifyResend = 7
+	ioctlClone   = 0x8004e500 // FUSE_DEV_IOC_CLONE
+)
 
 // Device is a server's connection to the kernel.
 type Device struct{ file *os.File }
-
-// DeviceOf takes it from go-fuse, which does not export it. TestHardMount fails if an upgrade moves it.
-func DeviceOf(s *gofuse.Server) Device {
-	return Device{(*os.File)(reflect.ValueOf(s).Elem().FieldByName("fuseFD").Elem().FieldByName("file").UnsafePointer())}
-}
 
 // Interrupt answers a request with EINTR while its handler runs. The kernel refuses the handler's own answer.
 func (d Device) Interrupt(unique uint64) error {
@@ -55,9 +53,22 @@ func (d Device) IsConnected() (connected bool) {
 // Copy returns another descriptor of the connection.
 func (d Device) Copy() (*os.File, error) { return upgrade.Dup(d.file) }
 
+// Clone returns a descriptor of the connection that has requests of its own: those that were read by it fail when it is closed.
+func Clone(device *os.File) (*os.File, error) {
+	fd, err := unix.Open("/dev/fuse", unix.O_RDWR|unix.O_CLOEXEC, 0)
+	if err != nil {
+		return nil, os.NewSyscallError("open /dev/fuse", err)
+	}
+	if err := unix.IoctlSetPointerInt(fd, ioctlClone, int(device.Fd())); err != nil {
+		return nil, errors.Join(os.NewSyscallError("clone /dev/fuse", err), unix.Close(fd))
+	}
+	return os.NewFile(uintptr(fd), "/dev/fuse"), nil
+}
+
 // Detach ends a server whose Gate is shut, and leaves the connection to device, which is a Copy. When it returns, all
 // answers are written. go-fuse has no call for this, but its readers end when a read fails.
 func Detach(s *gofuse.Server, device *os.File) error {
+	stopReading(s)
 	fd := int(device.Fd())
 	if err := unix.SetNonblock(fd, true); err != nil {
 		return err
@@ -102,7 +113,7 @@ func Attach(fs gofuse.RawFileSystem, device *os.File, init *gofuse.InitIn, o *go
 	if err != nil {
 		return nil, err
 	}
-	return s, unix.Dup3(int(device.Fd()), pair[1], unix.O_CLOEXEC)
+	return s, cmp.Or(unix.Dup3(int(device.Fd()), pair[1], unix.O_CLOEXEC), unix.SetNonblock(pair[1], false))
 }
 
 // LogHandler returns that of a server, which leaves out the reads that Detach makes fail.

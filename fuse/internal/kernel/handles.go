@@ -72,6 +72,13 @@ func (h *Handles[T]) Put(id uint64, v T) {
 	h.open[id], h.last = v, max(h.last, id)
 }
 
+// Skip gives out no handle up to floor.
+func (h *Handles[T]) Skip(floor uint64) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.last = max(h.last, floor)
+}
+
 // Remove ends a handle.
 func (h *Handles[T]) Remove(id uint64) (v T, ok bool) {
 	h.mu.Lock()

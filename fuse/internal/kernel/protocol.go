@@ -13,6 +13,9 @@ import (
 // RootID is the node of the mount point.
 const RootID = gofuse.FUSE_ROOT_ID
 
+// Resent is set in the ID of a request that another process has read.
+const Resent = 1 << 63
+
 // MaxRead bounds one read of the kernel, in bytes. Linux has twice as much
 // at most, but that does not fit into a pipe with its header, and is copied for
 // half as much CPU time again than two halves are spliced for; reads through

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"slices"
+	"syscall"
 
 	"millrace/internal/filelock"
 )
@@ -104,6 +105,9 @@ func (f *File) claimAndGrant(h *holder, r *Request) (bool, error) {
 	if index == nil {
 		return f.grant(h, r)
 	}
+	if f.broken {
+		return false, syscall.EIO
+	}
 	if f.claim == nil {
 		if f.failed.After(f.arrived) {
 			return false, f.failure
@@ -141,7 +145,7 @@ func (f *File) releaseIdleClaim(d Descriptor) error {
 func (f *File) setClaim(c claim) {
 	f.t.mu.Lock()
 	defer f.t.mu.Unlock()
-	f.claim = c
+	f.claim, f.broken = c, false
 }
 
 func (f *File) hasRangeLocks() bool {

@@ -27,6 +27,7 @@ type watchKey struct {
 // watch is an owner that has locked by such a descriptor. Run drops it when it holds nothing. The
 // table's lock guards it.
 type watch struct {
+	pid     uint32
 	exited  bool // before this process took over
 	pidfd   int  // -1 unless its locks are known to be a process's
 	holders map[*holder]Descriptor
@@ -51,7 +52,7 @@ func (w *watch) close() {
 // newWatch is for a request that is not answered yet. FUSE does not say whether it is F_OFD_SETLK, whose
 // lock has to outlast the process, so that is read from /proc.
 func (t *Table) newWatch(r *Request) *watch {
-	w := &watch{pidfd: -1, holders: map[*holder]Descriptor{}}
+	w := &watch{pid: r.PID, pidfd: -1, holders: map[*holder]Descriptor{}}
 	command, err := procstatus.FcntlCommand(t.life, r.Thread)
 	if err == nil && (command == unix.F_SETLK || command == unix.F_SETLKW) {
 		w.pidfd, err = unix.PidfdOpen(int(r.PID), 0)

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"millrace/internal/filelock"
+	"millrace/internal/ledger"
 )
 
 // The kernel lets close(2) return before it tells of the last one, so a request that is not to wait
@@ -57,6 +58,7 @@ type File struct {
 
 	ofClaim bool  // it has one lock, which is the mount's own
 	claim   claim // of a WAL index with locked ranges; changed with both the turn and the table's lock
+	broken  bool  // a crash has lost bytes of that database, so the index is wrong until its last user leaves; likewise
 
 	// Guarded by the turn.
 	arrived time.Time // when the one who has it began to wait for it
@@ -66,6 +68,7 @@ type File struct {
 	// Guarded by the table's lock.
 	key     Key
 	users   int
+	slot    ledger.Slot
 	shared  bool
 	holders map[Owner]*holder
 	changed chan struct{} // made by the first who waits
@@ -92,7 +95,12 @@ func (f *File) begin(ctx context.Context) error {
 	return nil
 }
 
-func (f *File) end() { <-f.turn }
+func (f *File) end() {
+	f.t.mu.Lock()
+	f.record()
+	f.t.mu.Unlock()
+	<-f.turn
+}
 
 func (f *File) isShared() bool {
 	f.t.mu.Lock()
@@ -396,7 +404,9 @@ func (f *File) matching(which func(*holder) bool) (all []*holder) {
 // unlock commits, and frees a range. The caller has the turn.
 func (f *File) unlock(h *holder, r filelock.Range, d Descriptor) (err error) {
 	if h.late != nil {
+		f.t.mu.Lock()
 		h.late.left = h.late.left.Without(r)
+		f.t.mu.Unlock()
 		return h.finishUnlock()
 	}
 	freed, left := h.ranges.Within(r), h.ranges.Without(r)

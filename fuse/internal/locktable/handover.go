@@ -14,6 +14,7 @@ type SavedFile struct {
 	Key     Key
 	Listed  bool // Find finds it
 	Shared  bool
+	Broken  bool
 	Handles []uint64 // that have joined it
 	Holders []savedHolder
 	Claim   []SavedFile
@@ -44,29 +45,26 @@ func (t *Table) CheckHandover() error {
 func (t *Table) Save(joined map[*File][]uint64) (all []SavedFile) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	watched := make(map[*watch]uint32)
-	for key, w := range t.watched {
-		if w.pidfd >= 0 || w.exited {
-			watched[w] = key.pid
-		}
-	}
 	for f, handles := range joined {
-		all = append(all, f.save(handles, watched))
+		all = append(all, f.save(handles))
 	}
 	return all
 }
 
-func (f *File) save(handles []uint64, watched map[*watch]uint32) SavedFile {
-	s := SavedFile{Key: f.key, Listed: f.t.files[f.key] == f, Shared: f.shared, Handles: handles}
+func (f *File) save(handles []uint64) SavedFile {
+	s := SavedFile{Key: f.key, Listed: f.t.files[f.key] == f, Shared: f.shared, Broken: f.broken, Handles: handles}
 	for _, h := range f.holders {
 		s.Holders = append(s.Holders, savedHolder{
 			Owner: h.owner, ID: h.id, Session: h.session, Handle: h.handle, Ranges: h.ranges, Path: h.path, KnownOpen: h.knownOpen,
 			Reported: h.reported,
-			PID:      h.process.pid, UID: h.process.uid, SID: h.process.sid, Command: h.process.command, WatchedPID: watched[h.watch],
+			PID:      h.process.pid, UID: h.process.uid, SID: h.process.sid, Command: h.process.command, WatchedPID: h.watch.watchedPID(),
 		})
+		if h.late != nil { // which a crash ends
+			s.Holders[len(s.Holders)-1].Ranges = h.late.left
+		}
 	}
 	for _, l := range f.claim {
-		s.Claim = append(s.Claim, l.file.save(nil, nil))
+		s.Claim = append(s.Claim, l.file.save(nil))
 	}
 	return s
 }
@@ -76,12 +74,14 @@ func (t *Table) Restore(s SavedFile, descriptorOf func(handle uint64) Descriptor
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.inUse.Add(1)
-	return t.restore(s, descriptorOf)
+	f := t.restore(s, descriptorOf)
+	f.record()
+	return f
 }
 
 func (t *Table) restore(s SavedFile, descriptorOf func(uint64) Descriptor) *File {
 	f := t.newFile(s.Key)
-	if f.shared, f.users = s.Shared, len(s.Handles); s.Listed {
+	if f.shared, f.broken, f.users = s.Shared, s.Broken, len(s.Handles); s.Listed {
 		t.files[f.key] = f
 	}
 	for _, x := range s.Holders {
@@ -89,7 +89,10 @@ func (t *Table) restore(s SavedFile, descriptorOf func(uint64) Descriptor) *File
 			file: f, owner: x.Owner, id: x.ID, handle: x.Handle, path: x.Path, knownOpen: x.KnownOpen, reported: x.Reported,
 			process: process{pid: x.PID, uid: x.UID, sid: x.SID, command: x.Command},
 		}
-		if h.set(x.Ranges, x.Session); x.WatchedPID != 0 {
+		if h.set(x.Ranges, x.Session); h.isPublished() {
+			h.recordSent()
+		}
+		if x.WatchedPID != 0 {
 			h.watch = t.restoreWatch(watchKey{x.Owner.ID, x.WatchedPID})
 			h.watch.holders[h] = descriptorOf(x.Handle)
 		}
@@ -101,10 +104,18 @@ func (t *Table) restore(s SavedFile, descriptorOf func(uint64) Descriptor) *File
 	return f
 }
 
+// watchedPID is 0 unless the locks are known to be a process's. w may be nil.
+func (w *watch) watchedPID() uint32 {
+	if w != nil && (w.pidfd >= 0 || w.exited) {
+		return w.pid
+	}
+	return 0
+}
+
 func (t *Table) restoreWatch(key watchKey) *watch {
 	if t.watched[key] == nil {
 		pidfd, err := unix.PidfdOpen(int(key.pid), 0) // -1 after an error
-		t.watched[key] = &watch{pidfd: pidfd, exited: errors.Is(err, unix.ESRCH), holders: map[*holder]Descriptor{}}
+		t.watched[key] = &watch{pid: key.pid, pidfd: pidfd, exited: errors.Is(err, unix.ESRCH), holders: map[*holder]Descriptor{}}
 	}
 	return t.watched[key]
 }

@@ -10,6 +10,7 @@ import (
 	"millrace/client"
 	"millrace/internal/errs"
 	"millrace/internal/filelock"
+	"millrace/internal/ledger"
 )
 
 // Owner is whose a lock is: the open file's for flock(2), and for fcntl(2) what the kernel says.
@@ -30,11 +31,12 @@ type holder struct {
 	ranges  filelock.Set
 	session uint64 // in which the masters have them, or the claim that covers them; else 0
 
-	late *lateUnlock // may be nil; guarded by the turn alone
+	late *lateUnlock // may be nil
 
 	handle    uint64 // of the open file by which it locked last
 	knownOpen bool   // no RELEASE of that can be under way
 	reported  bool   // as lost
+	sent      ledger.Slot
 	watch     *watch // may be nil
 }
 
@@ -91,6 +93,9 @@ func (h *holder) lock(ranges filelock.Set) client.Lock {
 func (h *holder) publish(ctx context.Context, ranges filelock.Set) (conflict *filelock.Range, err error) {
 	t, session := h.file.t, h.session
 	if h.id != 0 && !h.isLost() {
+		t.mu.Lock()
+		h.recordSent()
+		t.mu.Unlock()
 		session, conflict, err = h.send(ctx, ranges)
 	}
 	if t.isTooOld(err) {
@@ -105,6 +110,9 @@ func (h *holder) publish(ctx context.Context, ranges filelock.Set) (conflict *fi
 	}
 	if err == nil && conflict == nil {
 		h.set(ranges, session)
+	}
+	if _, unsure := t.unsure[h]; !unsure && len(h.ranges) == 0 {
+		t.Ledger.Erase(&h.sent)
 	}
 	return conflict, err
 }

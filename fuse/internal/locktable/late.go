@@ -25,15 +25,17 @@ type lateUnlock struct {
 // free leaves the holder with some ranges, now or later, after a commit with that outcome. The caller has the turn.
 func (h *holder) free(left filelock.Set, outcome error) {
 	commit, late := errors.AsType[*CommitTimeoutError](outcome)
-	if h.late = nil; !late {
-		h.shrink(left)
-		return
-	}
-	h.late = &lateUnlock{commit, left}
 	t := h.file.t
 	t.mu.Lock()
-	defer t.mu.Unlock()
-	t.unsure[h] = struct{}{}
+	h.late = &lateUnlock{commit, left}
+	if h.file.record(); late { // from here on, a crash completes the unlock
+		t.unsure[h] = struct{}{}
+	} else {
+		h.late = nil
+	}
+	if t.mu.Unlock(); !late {
+		h.shrink(left)
+	}
 }
 
 // finishUnlock fails if the holder's unlock is still late. The caller has the turn.

@@ -24,6 +24,7 @@ import (
 
 	"millrace/client"
 	"millrace/internal/errs"
+	"millrace/internal/ledger"
 	"millrace/internal/wait"
 )
 
@@ -55,6 +56,8 @@ type Key struct {
 // Table has the open files on which a lock was asked for, so the kernel's limits on descriptors
 // bound it. It is safe for concurrent use.
 type Table struct {
+	Ledger *ledger.Ledger // may be nil
+
 	life      context.Context //nolint:containedctx // of the mount: a change needs its outcome, even if its program is killed
 	cluster   Cluster
 	log       *slog.Logger
@@ -132,6 +135,7 @@ func (t *Table) Rekey(from, to Key) {
 	if f := t.files[from]; f != nil {
 		delete(t.files, from)
 		f.key, t.files[to] = to, f
+		f.record()
 	}
 }
 
@@ -151,7 +155,7 @@ func (t *Table) Losses() uint64 { return t.losses.Load() }
 // Run reports lost locks, frees those of ended processes, and corrects those that the masters may have
 // wrong, until ctx ends. It has do run each round.
 func (t *Table) Run(ctx context.Context, do func(func())) {
-	for wait.For(ctx, tendEvery) == nil {
+	for err := ctx.Err(); err == nil; err = wait.For(ctx, tendEvery) {
 		do(func() { t.tend(ctx) })
 	}
 }

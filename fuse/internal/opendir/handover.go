@@ -52,7 +52,7 @@ func (d *stream) readAhead(ctx context.Context) (more bool, _ error) {
 	case <-ctx.Done():
 		return false, errs.Wrap(ctx.Err(), "list", d.dir.Path())
 	case c := <-d.chunks:
-		for _, l := range c.entries {
+		for _, l := range d.fresh(c) {
 			d.window = append(d.window, Listed{bare: new(d.describe(l))})
 		}
 		if d.ended, d.failed = c.end || c.err != nil, c.err; d.ended {
@@ -69,12 +69,15 @@ type Saved struct {
 	Failed             errs.Flat
 	Ahead              int
 	Window             []bareEntry
+	Given              []uint64
+	Resumes            bool
 }
 
 // Save returns all, after PrepareHandover.
 func (t *Table) Save() (all []Saved) {
 	for id, d := range t.streams.ByID() {
 		s := Saved{Handle: id, Node: d.dir.Node(), Base: d.base, Ended: d.ended, Anew: d.anew, Ahead: d.ahead, Failed: errs.Flatten(d.failed)}
+		s.Given, s.Resumes = d.names, d.resumes
 		for _, l := range d.window {
 			s.Window = append(s.Window, d.describe(l))
 		}
@@ -89,7 +92,9 @@ func (t *Table) Restore(s Saved, dir Dir) {
 	for i := range s.Window {
 		d.window = append(d.window, Listed{bare: &s.Window[i]})
 	}
+	d.names, d.resumes = s.Given, s.Resumes
 	t.streams.Put(s.Handle, d)
+	t.record(s.Handle, d)
 }
 
 // forgotten keeps a handle from being given out again.

@@ -39,11 +39,17 @@ type stream struct {
 	failed error // why it has ended early, ahead of its reader
 	anew   bool  // listings are to come from the masters
 	closed bool
+	given
 }
 
 // at returns the entry at a position of the listing; ok is false behind its
 // end. The caller holds d.mu.
 func (d *stream) at(ctx context.Context, pos uint64) (l Listed, ok bool, err error) {
+	if d.resumes {
+		if err := d.resume(pos); err != nil { //nolint:contextcheck // as start
+			return l, false, err
+		}
+	}
 	if pos < d.base || d.chunks == nil && !d.ended {
 		d.rewind()
 	}
@@ -58,6 +64,7 @@ func (d *stream) at(ctx context.Context, pos uint64) (l Listed, ok bool, err err
 		case c := <-d.chunks:
 			d.take(c)
 			if c.err != nil {
+				d.resumes = d.skipped != nil
 				d.rewind()
 				return Listed{}, false, c.err
 			}
@@ -82,7 +89,7 @@ func (d *stream) start() {
 }
 
 func (d *stream) take(c chunk) {
-	d.window = append(d.window, c.entries...)
+	d.window = append(d.window, d.fresh(c)...)
 	if drop := len(d.window) - WindowSize; drop > WindowSize {
 		d.window = append(d.window[:0:0], d.window[drop:]...)
 		d.base += uint64(drop)
@@ -96,7 +103,7 @@ func (d *stream) take(c chunk) {
 // rewind makes the next at start the listing anew.
 func (d *stream) rewind() {
 	d.halt()
-	d.window, d.base, d.ended, d.failed = nil, firstListed, false, nil
+	d.window, d.base, d.ended, d.failed, d.skipped = nil, firstListed, false, nil, nil
 }
 
 func (d *stream) halt() {
@@ -106,11 +113,12 @@ func (d *stream) halt() {
 	d.chunks, d.stop = nil, nil
 }
 
-func (d *stream) close() {
+func (t *Table) close(d *stream) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.rewind()
 	d.closed = true
+	t.erasePages(d, 0)
 }
 
 // read adds entries from position pos on with add, which reports whether

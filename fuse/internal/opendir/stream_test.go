@@ -24,7 +24,7 @@ func TestWindowIsBounded(t *testing.T) {
 	t.Parallel()
 	d := &stream{dir: endless{}, req: kernel.NewRequests(t.Context()), base: firstListed}
 	defer d.req.Workers.Wait()
-	defer d.close()
+	defer new(Table).close(d)
 	for range 2 { // the second pass begins before the window
 		must.OK(t, d.read(t.Context(), firstListed, func(l Listed, next uint64) bool {
 			if l.Name != strconv.FormatUint(next-1, 10) || len(d.window) > 2*WindowSize+ChunkSize {

@@ -7,6 +7,7 @@ import (
 	gofuse "github.com/hanwen/go-fuse/v2/fuse"
 
 	"millrace/fuse/internal/kernel"
+	"millrace/internal/ledger"
 )
 
 // Dir is an open directory of one kind of node.
@@ -26,6 +27,8 @@ type Dir interface {
 
 // Table holds the open directories of a mount. It is safe for concurrent use.
 type Table struct {
+	Ledger *ledger.Ledger // may be nil
+
 	streams kernel.Handles[*stream]
 	req     *kernel.Requests
 	faults  *kernel.FaultLog
@@ -38,7 +41,10 @@ func NewTable(req *kernel.Requests, faults *kernel.FaultLog) *Table {
 
 // Open returns a handle of dir, whose listing may be so many chunks or pages ahead of its reader.
 func (t *Table) Open(dir Dir, ahead int) uint64 {
-	return t.streams.Add(&stream{dir: dir, req: t.req, ahead: ahead, base: firstListed})
+	d := &stream{dir: dir, req: t.req, ahead: ahead, base: firstListed}
+	handle := t.streams.Add(d)
+	t.record(handle, d)
+	return handle
 }
 
 // Read answers a READDIR, or with plus a READDIRPLUS.
@@ -53,6 +59,7 @@ func (t *Table) Read(cancel <-chan struct{}, in *gofuse.ReadIn, out *gofuse.DirE
 		de := gofuse.DirEntry{Name: "..", Mode: syscall.S_IFDIR}
 		if next > firstListed {
 			e := d.describe(l)
+			d.note(next-1, e.Name)
 			de = gofuse.DirEntry{Name: e.Name, Ino: e.Ino, Mode: e.Mode}
 		} else if next == 1 {
 			de.Name, de.Ino = ".", d.dir.Ino()
@@ -68,13 +75,14 @@ func (t *Table) Read(cancel <-chan struct{}, in *gofuse.ReadIn, out *gofuse.DirE
 		}
 		return entry != nil
 	})
+	t.record(in.Fh, d)
 	return t.faults.Status("readdir", d.dir.Path(), err)
 }
 
 // Release ends a handle.
 func (t *Table) Release(fh uint64) {
 	if d, ok := t.streams.Remove(fh); ok {
-		d.close()
+		t.close(d)
 	}
 }
 
@@ -84,6 +92,6 @@ func (t *Table) Len() int { return t.streams.Len() }
 // Close releases what the kernel left open when the mount was cut off.
 func (t *Table) Close() {
 	for _, d := range t.streams.Drain() {
-		d.close()
+		t.close(d)
 	}
 }

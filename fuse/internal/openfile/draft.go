@@ -12,6 +12,7 @@ import (
 	"millrace/client"
 	"millrace/internal/errs"
 	"millrace/internal/fairshare"
+	"millrace/internal/ledger"
 )
 
 // Authors that are no lock owner.
@@ -34,6 +35,8 @@ type Draft struct {
 	changes   uint64            // counts those of the bytes
 	committed uint64            // how many of them are
 	authors   map[uint64]uint64 // the last change of each lock owner, unless it is committed
+	ledger    *ledger.Ledger
+	record    ledger.Slot
 }
 
 // NewDraft returns a draft without changes.
@@ -48,6 +51,7 @@ func ForUser(ctx context.Context, uid uint32) context.Context {
 func (d *Draft) Changed(author uint64) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
+	d.ledger.Erase(&d.record)
 	if d.changes++; len(d.authors) >= maxAuthors {
 		author = Anybody
 	}

@@ -35,6 +35,8 @@ type Handle struct {
 
 	lent  sync.RWMutex // read-locked while Table.Matching yields it
 	ended bool
+
+	record atomic.Uint32 // a ledger.Slot
 }
 
 // End releases a descriptor that the kernel has closed.
@@ -57,6 +59,8 @@ type Ops interface {
 	VersionGone() (repeated bool)
 	// Fsync commits what anybody has written, also if this descriptor only reads.
 	Fsync() gofuse.Status
+	// Record enters the open node into the ledger.
+	Record() Place
 	// Release ends the descriptor. The last writer's commits what is left.
 	Release()
 }

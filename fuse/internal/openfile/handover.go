@@ -23,15 +23,20 @@ type SavedHandle struct {
 	Writes, Flushes bool
 	EmptiedBy       uint32
 	Head            []byte // which may be all that is left of the version
+	Request         uint64 // that has opened it, if that may be unanswered
 }
 
 // Save returns the state of the handle with that ID.
 func (h *Handle) Save(id uint64, c Carrier) SavedHandle {
-	s := SavedHandle{ID: id, File: c.AddFile(h.File), Size: h.Size, Writes: h.Writes, Flushes: h.Flushes, EmptiedBy: h.EmptiedBy}
-	if h.head.bytes != nil {
+	s := h.describe(id)
+	if s.File = c.AddFile(h.File); h.head.bytes != nil {
 		s.Head = *h.head.bytes
 	}
 	return s
+}
+
+func (h *Handle) describe(id uint64) SavedHandle {
+	return SavedHandle{ID: id, Size: h.Size, Writes: h.Writes, Flushes: h.Flushes, EmptiedBy: h.EmptiedBy}
 }
 
 // Restore fills in a handle that has its Ops, and enters it.
@@ -42,6 +47,7 @@ func (t *Table) Restore(h *Handle, s SavedHandle, c Carrier) {
 		copy(*h.head.bytes, s.Head)
 	}
 	t.Put(s.ID, h)
+	t.Record(s.ID, s.Request)
 }
 
 // SavedDraft is a Draft in a handover.

@@ -8,6 +8,7 @@ import (
 
 	"millrace/fuse/internal/kernel"
 	"millrace/fuse/internal/packtime"
+	"millrace/internal/ledger"
 )
 
 // Counter is told of the opens that programs get.
@@ -20,7 +21,8 @@ type passedCounter interface{ CountPassed(length int64) }
 type Table struct {
 	kernel.Handles[*Handle]
 	Passthrough Passthrough
-	Spliced     Span // the reads that are, by their lengths
+	Spliced     Span           // the reads that are, by their lengths
+	Ledger      *ledger.Ledger // may be nil
 
 	writable bool // the mount
 	client   Counter

@@ -1,10 +1,10 @@
 package pathfs
 
 import (
-	"maps"
 	"sync"
 	"time"
 
+	"millrace/internal/ledger"
 	"millrace/internal/nspath"
 )
 
@@ -21,9 +21,54 @@ const (
 // forgets them by name only, so an invalidation about a tree needs this list. The zero value
 // is empty. It is safe for concurrent use.
 type absences struct {
+	ledger *ledger.Ledger
+
 	mu    sync.Mutex
-	until map[string]time.Time
+	names map[string]absence
 	swept time.Time
+}
+
+type absence struct {
+	until  time.Time
+	record ledger.Slot
+}
+
+type absenceRecord struct {
+	Path  string
+	Until time.Time
+}
+
+// put and remove are called with the lock held.
+func (a *absences) put(p string, until time.Time) {
+	if a.names == nil {
+		a.names = make(map[string]absence)
+	}
+	x := absence{until, a.names[p].record}
+	ledger.Put(a.ledger, &x.record, absenceRecord{p, until})
+	a.names[p] = x
+}
+
+func (a *absences) remove(p string) bool {
+	x, there := a.names[p]
+	a.ledger.Erase(&x.record)
+	delete(a.names, p)
+	return there
+}
+
+func (a *absences) save() map[string]time.Time {
+	all := make(map[string]time.Time)
+	for p, x := range a.names {
+		all[p] = x.until
+	}
+	return all
+}
+
+func recoverAbsences(old *ledger.Ledger) map[string]time.Time {
+	all := make(map[string]time.Time)
+	for r := range ledger.All[absenceRecord](old) {
+		all[r.Path] = r.Until
+	}
+	return all
 }
 
 // add enters a name; false if the set is full.
@@ -31,17 +76,18 @@ func (a *absences) add(p string, valid time.Duration) bool {
 	now := time.Now()
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if a.until == nil {
-		a.until = make(map[string]time.Time)
-	}
 	if now.Sub(a.swept) > absenceSlack {
-		maps.DeleteFunc(a.until, func(_ string, until time.Time) bool { return now.After(until) })
+		for p, x := range a.names {
+			if now.After(x.until) {
+				a.remove(p)
+			}
+		}
 		a.swept = now
 	}
-	if len(a.until) >= maxAbsences {
+	if len(a.names) >= maxAbsences {
 		return false
 	}
-	a.until[p] = now.Add(valid + absenceSlack)
+	a.put(p, now.Add(valid+absenceSlack))
 	return true
 }
 
@@ -49,19 +95,17 @@ func (a *absences) add(p string, valid time.Duration) bool {
 func (a *absences) take(p string) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	_, there := a.until[p]
-	delete(a.until, p)
-	return there
+	return a.remove(p)
 }
 
 // move follows the rename of a directory, whose missing names the kernel takes along.
 func (a *absences) move(from, to string) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	for p, until := range a.until {
+	for p, x := range a.names {
 		if nspath.StrictlyWithin(p, from) {
-			delete(a.until, p)
-			a.until[to+p[len(from):]] = until
+			a.put(to+p[len(from):], x.until)
+			a.remove(p)
 		}
 	}
 }
@@ -70,10 +114,10 @@ func (a *absences) move(from, to string) {
 func (a *absences) takeAll(match func(string) bool) (paths []string) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	for p := range a.until {
+	for p := range a.names {
 		if match(p) {
 			paths = append(paths, p)
-			delete(a.until, p)
+			a.remove(p)
 		}
 	}
 	return paths

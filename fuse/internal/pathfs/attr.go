@@ -12,6 +12,7 @@ import (
 	"millrace/client"
 	"millrace/fuse/internal/fileattr"
 	"millrace/fuse/internal/kernel"
+	"millrace/fuse/internal/openfile"
 	"millrace/fuse/internal/packtime"
 	"millrace/fuse/internal/pathlock"
 	"millrace/internal/attr"
@@ -121,7 +122,9 @@ func (f *FS) GetAttr(cancel <-chan struct{}, in *gofuse.GetAttrIn, out *gofuse.A
 
 func (f *FS) getAttr(cancel <-chan struct{}, n *node, in *gofuse.GetAttrIn, out *gofuse.AttrOut) gofuse.Status {
 	defer f.lockPath(pathlock.Read, target{node: n}).Unlock()
-	if v, _ := f.table.state(n); v.draft != nil || n.removed.Load() {
+	if v, _ := f.table.state(n); v.draft != nil && v.draft.lost {
+		return openfile.LostAttr(in)
+	} else if v.draft != nil || n.removed.Load() {
 		f.fillAttr(&out.Attr, n, v)
 		return gofuse.OK
 	}

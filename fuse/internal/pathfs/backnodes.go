@@ -66,8 +66,9 @@ func (f *FS) carryReaders(paths ...string) {
 			if e, err := f.adopt(target{node: r.node}, r.entry.Tag); err == nil && e.Size == r.entry.Size {
 				f.keepNumber(r.node, e)
 				f.table.relabel(r.node, e)
-				f.readVersion(r.opening, e)
+				f.readVersion(r.node, r.opening, e)
 				r.opening.inode.Store(e.Inode().Number)
+				f.table.recordOpening(r.node, r.opening)
 			}
 		}
 		done()
@@ -98,6 +99,7 @@ func (f *FS) joinObject(o *openFile) (*locktable.File, error) {
 	if inode.Load() == 0 && !n.removed.Load() { // it has other bytes by now
 		if e, err := f.adopt(target{node: n}, ""); err == nil {
 			inode.CompareAndSwap(0, e.Inode().Number)
+			f.table.recordOpening(n, o.opening)
 		} else if errs.KindOf(err) != errs.NotFound {
 			return nil, err
 		}

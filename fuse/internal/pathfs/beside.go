@@ -111,4 +111,6 @@ func (p *openings) oust(n *node, e *client.Entry, asked time.Time) {
 	o.gone.Store(true)
 	n.opening = &opening{lost: o.lost + o.count, direct: true}
 	n.become(e, checked)
+	p.table.recordOpeningLocked(n, o)
+	p.table.record(n)
 }

@@ -90,6 +90,7 @@ func (w *Through) stored(d *draft, changes uint64) {
 		w.Numbers.Set(fileattr.DerivedNumber(e), d.ino)
 	}
 	w.learn(e)
+	w.recordDraft(d)
 }
 
 // letGo gives up a hold on a draft. The last one commits and ends it; those who still
@@ -103,8 +104,9 @@ func (w *Through) letGo(d *draft) {
 		w.commit(d) // no program waits for the answer: a failure is logged
 	}
 	if read := w.table.detach(d); read && !n.removed.Load() {
-		w.readVersion(d.opening, d.writer.Entry())
+		w.readVersion(n, d.opening, d.writer.Entry())
 	}
+	d.writer.Unrecord()
 	w.drafts.remove(d)
 	w.opens.leave(n, d.opening) // the writer ends with its source
 	w.table.forget(n.id, 1)

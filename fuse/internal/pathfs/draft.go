@@ -23,6 +23,7 @@ type draft struct {
 	// apart says that readers have stayed behind on another node. Then the file gets
 	// another inode number in the end, by which tail -F learns of it.
 	apart      bool
+	lost       bool // in a crash
 	ended      chan struct{}
 	failed     atomic.Bool
 	incomplete atomic.Bool // its last write has timed out

@@ -35,6 +35,7 @@ func New(s *shared.State, root *client.Entry, c Client, trees *treefs.FS) *FS {
 		opens:    &openings{State: s, table: t, relookups: make(chan *node, maxRelookups)},
 		dentries: &invalidator{State: s, table: t, trees: trees},
 	}
+	t.ledger, f.dentries.absences.ledger = s.Ledger, s.Ledger
 	f.Entries.Put(root, time.Now())
 	if s.NoOpen {
 		f.unopened, t.fixed = newUnopened(), true

@@ -64,7 +64,7 @@ type savedTime struct {
 func (f *FS) Save(c openfile.Carrier) Saved {
 	t := f.table
 	openings, forgotten := f.saveOpenings(c)
-	s := Saved{Absences: f.dentries.absences.until, Openings: openings}
+	s := Saved{Absences: f.dentries.absences.save(), Openings: openings}
 	nodes := append(slices.Collect(maps.Keys(forgotten)), t.root)
 	for i := range t.shards {
 		s.LastID, nodes = max(s.LastID, t.shards[i].last<<tableShardBits), slices.AppendSeq(nodes, maps.Values(t.shards[i].byID))
@@ -88,16 +88,20 @@ func (f *FS) Save(c openfile.Carrier) Saved {
 
 func (t *table) save(n *node) savedNode {
 	_, shard := t.shard(n.path())
-	s := savedNode{
-		ID: n.id, Dir: n.dir, Link: n.link, Retired: n.retired, Held: n.held, Lookups: n.lookups,
-		Path: n.path(), Version: saveVersion(&n.version), Newest: shard.byPath[n.path()] == n, Removal: n.removal.Load(),
-		Removed: n.removed.Load(), Superseded: n.superseded.Load(), Unsettled: n.unsettled.Load(), Tried: n.tried.Load(),
-		Untold: n.told.Load() != n.moves.Load(), Resizing: n.resizing.Load() != notResizing,
-	}
-	if n.older != nil {
+	s := n.save()
+	if s.Newest = shard.byPath[n.path()] == n; n.older != nil {
 		s.Older = n.older.id
 	}
 	return s
+}
+
+func (n *node) save() savedNode {
+	return savedNode{
+		ID: n.id, Dir: n.dir, Link: n.link, Retired: n.retired, Held: n.held, Lookups: n.lookups,
+		Path: n.path(), Version: saveVersion(&n.version), Removal: n.removal.Load(),
+		Removed: n.removed.Load(), Superseded: n.superseded.Load(), Unsettled: n.unsettled.Load(), Tried: n.tried.Load(),
+		Untold: n.told.Load() != n.moves.Load(), Resizing: n.resizing.Load() != notResizing,
+	}
 }
 
 // Restore is the reverse of Save, before the first request. Revalidate must follow.
@@ -109,7 +113,8 @@ func (f *FS) Restore(s Saved, c openfile.Carrier) {
 	older := make(map[*node]uint64)
 	for saved := range s.Nodes {
 		n := t.restore(&saved)
-		if saved.Older != 0 {
+		t.record(n)
+		if s.Removals = max(s.Removals, saved.Removal); saved.Older != 0 {
 			older[n] = saved.Older
 		}
 		if n.lookups == 0 {
@@ -123,7 +128,9 @@ func (f *FS) Restore(s Saved, c openfile.Carrier) {
 		n.older = t.get(id)
 	}
 	for _, o := range s.Openings {
-		f.restoreOpening(cmp.Or(t.get(o.Node), forgotten[o.Node]), o, c)
+		if n := cmp.Or(t.get(o.Node), forgotten[o.Node]); n != nil { // a ledger has no forgotten ones
+			f.restoreOpening(n, o, c)
+		}
 	}
 	for _, o := range s.Touched {
 		f.touched.Add(o.Path, &ownTime{made: o.Made, shown: o.Shown, masters: o.Masters, arrived: o.Arrived})
@@ -134,7 +141,9 @@ func (f *FS) Restore(s Saved, c openfile.Carrier) {
 			w.locked.Add(p, struct{}{})
 		}
 	}
-	f.dentries.absences.until = s.Absences
+	for p, until := range s.Absences {
+		f.dentries.absences.put(p, until)
+	}
 	f.Entries.Invalidate(nil, []string{"/"})
 }
 
@@ -163,7 +172,7 @@ func (t *table) restore(s *savedNode) *node {
 		n.renamed.Store(&location{s.Path, shard})
 	}
 	if s.Newest {
-		shard.byPath[s.Path] = n
+		shard.link(n) // after a crash all say so, and their order is lost
 	}
 	if s.Lookups > 0 {
 		home.byID[n.id] = n

@@ -26,14 +26,14 @@ type savedHandle struct {
 }
 
 type savedDraft struct {
-	Draft                                          openfile.SavedDraft
-	Ino                                            uint64
-	Holds                                          int32
-	EmptiedBy                                      uint32
-	Apart, Failed, Incomplete, Superseded, Closing bool
-	Base                                           savedVersion
-	Pending                                        attr.FlatChange
-	Changed                                        time.Time
+	Draft                                                openfile.SavedDraft
+	Ino                                                  uint64
+	Holds                                                int32
+	EmptiedBy                                            uint32
+	Apart, Failed, Incomplete, Superseded, Closing, Lost bool
+	Base                                                 savedVersion
+	Pending                                              attr.FlatChange
+	Changed                                              time.Time
 }
 
 // saveOpenings also returns their nodes whose FORGET has overtaken a RELEASE.
@@ -58,7 +58,7 @@ func (f *FS) saveOpenings(c openfile.Carrier) (all []savedOpening, forgotten map
 			s.Draft = &savedDraft{
 				Draft: d.writer.SaveState(c), Ino: d.ino, Holds: d.holds.Load(), EmptiedBy: d.emptiedBy, Apart: d.apart,
 				Failed: d.failed.Load(), Incomplete: d.incomplete.Load(), Superseded: d.superseded.Load(), Closing: d.closing.Load(),
-				Base: saveVersion(&d.base), Pending: attr.Flatten(d.pending), Changed: d.changed,
+				Base: saveVersion(&d.base), Pending: attr.Flatten(d.pending), Changed: d.changed, Lost: d.lost,
 			}
 		}
 		if all = append(all, s); n.lookups == 0 {
@@ -77,12 +77,16 @@ func (f *FS) restoreOpening(n *node, s savedOpening, c openfile.Carrier) {
 		n.opening = o
 	}
 	if s.File != 0 || s.Writer != 0 {
-		o.readFrom(&source{c.File(s.File), c.Writer(f.Req.Life, s.Writer, nil)})
+		from := &source{file: c.File(s.File), writer: c.Writer(f.Req.Life, s.Writer, nil)}
+		if from.writer != nil && s.Draft == nil {
+			from.record = from.writer.Record()
+		}
+		o.readFrom(from)
 	}
 	if d := s.Draft; d != nil {
 		o.draft = &draft{
 			writer: d.Draft.Restore(f.Req.Life, c, nil), node: n, opening: o, ino: d.Ino, apart: d.Apart, emptiedBy: d.EmptiedBy,
-			base: d.Base.restore(), pending: d.Pending.Change(), changed: d.Changed, ended: make(chan struct{}),
+			base: d.Base.restore(), pending: d.Pending.Change(), changed: d.Changed, lost: d.Lost, ended: make(chan struct{}),
 		}
 		o.draft.holds.Store(d.Holds)
 		o.draft.failed.Store(d.Failed)

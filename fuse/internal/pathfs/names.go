@@ -208,6 +208,7 @@ func (w *Through) removeNumbered(p string) {
 		v, idle := w.table.state(n)
 		w.table.setNumber(n, w.Numbers.Of(v.ino))
 		if d := v.draft; d != nil && d.writer.Entry() != nil {
+			d.writer.Unrecord()
 			v.ino = fileattr.DerivedNumber(d.writer.Entry())
 		}
 		if !idle {

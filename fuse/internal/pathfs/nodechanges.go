@@ -22,6 +22,7 @@ func (t *table) draftAt(p string, refer bool) *draft {
 		if d := n.draft(); d != nil {
 			if refer {
 				n.lookups++
+				t.record(n)
 			}
 			return d
 		}
@@ -39,6 +40,7 @@ func (t *table) attach(n *node, d *draft) bool {
 		return false
 	}
 	n.attach(d)
+	t.record(n)
 	return true
 }
 
@@ -86,6 +88,8 @@ func (t *table) detach(d *draft) (read bool) {
 		d.opening.entry = e
 	}
 	d.opening.draft, n.retired = nil, false
+	t.record(n)
+	t.recordOpeningLocked(n, d.opening)
 	return d.opening.count > 1
 }
 
@@ -94,8 +98,9 @@ func (t *table) relabel(n *node, e *client.Entry) {
 	s := t.lock(n)
 	defer s.mu.Unlock()
 	n.version, n.checked = versionOf(e), t.epoch.Moment(time.Now())
-	if n.opening != nil {
+	if t.record(n); !n.idle() {
 		n.opening.entry = e
+		t.recordOpeningLocked(n, n.opening)
 	}
 }
 
@@ -113,6 +118,7 @@ func (t *table) amend(n *node, c client.AttrChange) {
 	defer s.mu.Unlock()
 	if n.Attr != nil {
 		n.version, n.checked = n.with(c, now), t.epoch.Moment(now)
+		t.record(n)
 	}
 }
 
@@ -123,6 +129,7 @@ func (t *table) remove(p string) {
 	defer s.mu.Unlock()
 	for n := s.byPath[p]; n != nil; n = n.older {
 		n.removed.Store(true)
+		t.record(n)
 	}
 	delete(s.byPath, p)
 }
@@ -143,6 +150,7 @@ func (t *table) rename(from, to string) map[uint64]uint64 {
 		numbers[n.ino] = n.ino ^ xxhash.Sum64String(from) ^ xxhash.Sum64String(to)
 		n.ino = numbers[n.ino]
 		n.renamed.Store(&location{path: to, shard: next})
+		t.record(n)
 	}
 	if first := old.byPath[from]; first != nil {
 		next.byPath[to] = first

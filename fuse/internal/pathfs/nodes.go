@@ -14,6 +14,7 @@ import (
 	"millrace/fuse/internal/fileattr"
 	"millrace/fuse/internal/kernel"
 	"millrace/fuse/internal/packtime"
+	"millrace/internal/ledger"
 )
 
 // node is what a node ID stands for: a directory, or a file in one version for
@@ -47,6 +48,7 @@ type node struct {
 	// Guarded by the shard's lock.
 	retired bool // lookups find another node until nobody has this one open
 	held    bool // an overlay has opened it
+	record  ledger.Slot
 	version
 	lookups uint64          // references that the kernel holds
 	checked packtime.Moment // when the master was asked about this version last
@@ -151,11 +153,13 @@ const (
 // is bounded by the kernel's own cache of entries, which forgets under memory
 // pressure. The low bits of an ID are the shard of its first path.
 type table struct {
-	epoch  packtime.Epoch
-	root   *node
-	fixed  bool // nobody knows who has a node open: it keeps the version that was read
-	count  atomic.Int64
-	shards [tableShards]tableShard
+	epoch       packtime.Epoch
+	root        *node
+	fixed       bool // nobody knows who has a node open: it keeps the version that was read
+	count       atomic.Int64
+	ledger      *ledger.Ledger
+	lastOpening atomic.Uint64
+	shards      [tableShards]tableShard
 }
 
 type tableShard struct {
@@ -233,6 +237,7 @@ func (t *table) refer(e *client.Entry, asked time.Time) (n *node, v shown, other
 	if n.id != kernel.RootID {
 		n.lookups++
 	}
+	t.record(n)
 	return n, n.shows(), s.byPath[e.Path] != n || n.older != nil
 }
 
@@ -336,6 +341,11 @@ func (t *table) turnInRead(n *node, e *client.Entry, asked time.Time) (ok, short
 
 // turnLocked is turn for a caller that holds the lock of the node's shard.
 func (t *table) turnLocked(n *node, e *client.Entry, asked time.Time) bool {
+	defer func(old version) {
+		if n.version != old {
+			t.record(n)
+		}
+	}(n.version)
 	switch {
 	case n.is(e):
 		if n.checked <= t.epoch.Moment(asked) {
@@ -404,7 +414,7 @@ func (t *table) forget(id, count uint64) {
 		return
 	}
 	n.lookups -= min(count, n.lookups)
-	if n.lookups > 0 {
+	if t.record(n); n.lookups > 0 {
 		return
 	}
 	t.count.Add(-1)

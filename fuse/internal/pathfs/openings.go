@@ -14,6 +14,7 @@ import (
 	"millrace/client"
 	"millrace/fuse/internal/openfile"
 	"millrace/fuse/internal/shared"
+	"millrace/internal/ledger"
 )
 
 // The kernel has one backing file for a node, and refuses an open in one mode
@@ -40,6 +41,8 @@ const maxRelookups = 256
 type opening struct {
 	entry   *client.Entry // what describes the version
 	count   int
+	id      uint64 // in the ledger
+	record  ledger.Slot
 	backing openfile.Backing // constant once there is an open
 	asked   time.Time        // when a descriptor was asked for last, in the copy mode
 	// closed is closed when nobody has the node open at the version any more;
@@ -142,7 +145,9 @@ func (p *openings) decide(n *node, e *client.Entry, d openfile.Descriptor, why *
 // leave takes an open back.
 func (p *openings) leave(n *node, o *opening) {
 	s := p.table.lock(n)
-	o.count--
+	if o.count--; o.count == 0 {
+		p.Ledger.Erase(&o.record)
+	}
 	if o.count == 0 && o.closed != nil {
 		close(o.closed)
 		o.closed = nil

@@ -158,6 +158,7 @@ func (t *table) hold(path string, not uint64) *node {
 	}
 	if best != nil && best.id != kernel.RootID {
 		best.lookups++
+		t.record(best)
 	}
 	return best
 }
@@ -167,4 +168,5 @@ func (t *table) holds(n *node) {
 	s := t.lock(n)
 	defer s.mu.Unlock()
 	n.held = true
+	t.record(n)
 }

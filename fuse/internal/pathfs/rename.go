@@ -132,6 +132,7 @@ func (w *Through) renamedTree(from, to string) {
 func (w *Through) movedDraft(d *draft, p string) {
 	e, _, _ := w.present(w.Req.Life, p)
 	d.writer.Moved(p, e)
+	w.recordDraft(d)
 	if changes, dirty := d.writer.Progress(); !dirty && e != nil && d.writer.Entry() == e {
 		w.stored(d, changes)
 	}

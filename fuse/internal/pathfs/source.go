@@ -18,6 +18,7 @@ import (
 type source struct {
 	file   openfile.File // or else
 	writer *client.Writer
+	record *client.WriterRecord // of one that is only read
 }
 
 func (s *source) read(ctx context.Context, p []byte, off int64) (int, error) {
@@ -44,9 +45,10 @@ func (o *opening) readFrom(s *source) {
 }
 
 // readVersion makes e the source. If it cannot be opened, the readers keep what they have.
-func (f *FS) readVersion(o *opening, e *client.Entry) {
+func (f *FS) readVersion(n *node, o *opening, e *client.Entry) {
 	if file, err := f.OpenEntry(f.Req.Life, e); err == nil {
 		o.readFrom(&source{file: file})
+		f.table.recordOpening(n, o)
 	}
 }
 
@@ -79,7 +81,7 @@ func (w *Through) carryOver(all []reading, tag string, e *client.Entry) {
 		}
 		w.table.relabel(r.node, e)
 		if !r.opening.backing.IsSet() && r.entry.FileID != e.FileID {
-			w.readVersion(r.opening, e)
+			w.readVersion(r.node, r.opening, e)
 		}
 	}
 }
@@ -168,6 +170,7 @@ func (w *Through) preserve(r reading, remove func() error) error {
 		writer.Abort()
 		return remove()
 	}
-	r.opening.readFrom(&source{writer: writer})
+	r.opening.readFrom(&source{writer: writer, record: writer.Record()})
+	w.table.recordOpening(r.node, r.opening)
 	return nil
 }

@@ -333,6 +333,7 @@ func (f *FS) readOnce(cancel <-chan struct{}, in *gofuse.ReadIn, buf []byte) (re
 	res, status = f.Files.Read(cancel, in, buf, &o.Handle)
 	if status == gofuse.OK && first != nil {
 		n.tried.Store(true)
+		f.table.recordNode(n)
 	}
 	tried = n.tried.Load()
 	if status == gofuse.Status(syscall.ESTALE) || status != gofuse.OK && !tried {

@@ -13,6 +13,7 @@ import (
 	"millrace/fuse/internal/namecache"
 	"millrace/fuse/internal/opendir"
 	"millrace/fuse/internal/openfile"
+	"millrace/internal/ledger"
 )
 
 // Client is what the nodes need of fuse.Client.
@@ -30,6 +31,8 @@ type Options struct {
 	ListedNodes int   // how many nodes of a kind there may be for listings to make more
 	ListXattrs  bool
 	NoOpen      bool
+	// Ledger gets what has to outlast a crash, before the kernel learns of it. It may be nil.
+	Ledger *ledger.Ledger
 }
 
 // State is what both kinds of nodes use. Its parts are safe for concurrent use.
@@ -62,6 +65,7 @@ func New(ctx context.Context, o Options, c Client, open openfile.Opener, locker 
 	s.Entries = namecache.New(o.EntryCache, c, s.Req.Background)
 	s.Files = openfile.NewTable(c, &s.Kernel, s.Req, s.Faults, log, o.Look.Writes)
 	s.Dirs = opendir.NewTable(s.Req, s.Faults)
+	s.Numbers.Ledger, s.Files.Ledger, s.Dirs.Ledger, s.Locks.Ledger = o.Ledger, o.Ledger, o.Ledger, o.Ledger
 	return s
 }
 

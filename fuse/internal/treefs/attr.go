@@ -8,6 +8,7 @@ import (
 	"millrace/client"
 	"millrace/fuse/internal/fileattr"
 	"millrace/fuse/internal/kernel"
+	"millrace/fuse/internal/openfile"
 	"millrace/internal/attr"
 	"millrace/internal/errs"
 )
@@ -90,6 +91,7 @@ func (t *FS) showPermissions(n *node, e *client.Entry) uint32 {
 	} else {
 		n.shown, n.shownCTime, n.shownAt = p, e.Attr.CTime, time.Now()
 	}
+	t.nodes.record(n) // each answer with a node comes by here
 	n.mu.Unlock()
 	if old.Mode != 0 && (old.ACL != p.ACL || old.DefaultACL != p.DefaultACL) {
 		t.dropAttr(n)
@@ -109,6 +111,9 @@ func (t *FS) Permissions(id uint64) (attr.Permissions, gofuse.Status) {
 // asks after each change in it. For an open file the last one does while there is no leader.
 func (t *FS) GetAttr(cancel <-chan struct{}, in *gofuse.GetAttrIn, out *gofuse.AttrOut) gofuse.Status {
 	n := t.nodes.get(in.NodeId)
+	if n.isLost() {
+		return openfile.LostAttr(in)
+	}
 	e := n.known()
 	if e == nil || t.answers.validity(e) == 0 || !e.Dir && e.Asked.Before(*t.changed.Load()) {
 		ctx := t.Req.Context(cancel, in.Pid)

@@ -28,6 +28,7 @@ func (t *FS) ReplyRoot(out *gofuse.EntryOut, e *client.Entry) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.rename(e.Path, cacheTimeout)
+	t.nodes.record(n)
 }
 
 // ReplyFile answers a lookup by path that has found a file of a tree.

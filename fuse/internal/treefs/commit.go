@@ -38,6 +38,7 @@ func (t *FS) commit(n *node, by cause) gofuse.Status {
 	if status != gofuse.OK || by == byMount { // its authors still owe a close
 		return status
 	}
+	defer t.recordOpen(n)
 	changes, _ := d.Progress()
 	d.Committed(changes)
 	t.Leader.Finish(d.Writer)
@@ -148,6 +149,9 @@ func (t *FS) commitNamed(at client.Name) gofuse.Status {
 	}
 	if e == nil || e.Inode() == nil || e.IsLink() {
 		return t.Faults.ChangeStatus("rename", candidates[0].path(), err)
+	}
+	if len(t.nodes.unsaved(func(n *node) bool { return n.unsaved.lost && n.inode == e.Inode().Number && !n.isOlder(e) })) > 0 {
+		return gofuse.EIO
 	}
 	status := gofuse.OK
 	if n := t.nodes.of(e.Inode().Number); n != nil {

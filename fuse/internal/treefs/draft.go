@@ -96,6 +96,7 @@ func (t *FS) leaveDraft(n *node) bool {
 		return true
 	case n.open.count == 1 && n.isRemoved():
 		n.discarded.Store(true)
+		t.recordNode(n)
 		t.Leader.Finish(d.Writer)
 	case d.Paused() != nil:
 		return false
@@ -109,6 +110,8 @@ func (t *FS) leaveDraft(n *node) bool {
 	}
 	d.Abort()
 	n.open.draft = nil
+	t.recordOpen(n)
+	d.Unrecord()
 	t.nodes.setWriting(n, false)
 	n.mu.Lock()
 	lost := n.unsaved != nil

@@ -59,7 +59,7 @@ type FS struct {
 
 // New returns the tree nodes of a mount.
 func New(s *shared.State, trees *client.Trees, root *client.Entry) *FS {
-	t := &FS{State: s, Leader: trees, nodes: newTable(root), wake: make(chan struct{}, 1)}
+	t := &FS{State: s, Leader: trees, nodes: newTable(root, s.Ledger), wake: make(chan struct{}, 1)}
 	t.writing, t.stopWriting = context.WithCancel(context.WithoutCancel(s.Req.Life))
 	t.changed.Store(new(time.Time))
 	if t.nodes.root != nil {

@@ -66,6 +66,7 @@ type savedDraft struct {
 type savedChanges struct {
 	Size, Written            int64
 	ATime, MTime, CTime, Due time.Time
+	Lost                     bool
 }
 
 // Save returns all nodes and their open files. The gate is shut, and was held from that time on, so no lock is needed.
@@ -119,7 +120,7 @@ func (n *node) saveOpen(c openfile.Carrier, handles []savedHandle) *savedOpen {
 		Backing: n.open.backing.ID(), File: c.AddFile(n.open.file), Handles: handles,
 	}
 	if u := n.unsaved; u != nil {
-		s.Unsaved = &savedChanges{u.size, u.written, u.atime, u.mtime, u.ctime, u.due}
+		s.Unsaved = &savedChanges{u.size, u.written, u.atime, u.mtime, u.ctime, u.due, u.lost}
 	}
 	if d := n.open.draft; d != nil {
 		s.Draft = &savedDraft{
@@ -155,7 +156,7 @@ func (t *FS) Restore(saved Saved, c openfile.Carrier) {
 			n.wanted = now.Add(kernel.RetryTimeout)
 		}
 		if n.id == kernel.RootID {
-			t.nodes.root = n
+			n.record, t.nodes.root = t.nodes.root.record, n
 		} else if n.lookups > 0 {
 			t.nodes.byID[n.id] = n
 		}
@@ -165,7 +166,7 @@ func (t *FS) Restore(saved Saved, c openfile.Carrier) {
 		if s.NamedFor > 0 && s.Latest != nil && s.Latest.Dir {
 			t.foundDirs.Add(n.name, n)
 		}
-		if s.Open != nil {
+		if t.nodes.record(n); s.Open != nil {
 			t.restoreOpen(n, s.Open, c)
 		}
 	}
@@ -180,7 +181,7 @@ func (t *FS) restoreOpen(n *node, s *savedOpen, c openfile.Carrier) {
 	n.version, n.live, n.passed, n.reported = s.Version, s.Live, s.Passed, s.Reported
 	n.open = &openInode{count: len(s.Handles), readers: map[*openFile]time.Time{}, backing: openfile.InheritedBacking(s.Backing), file: c.File(s.File)}
 	if u := s.Unsaved; u != nil {
-		n.unsaved = &unsaved{size: u.Size, written: u.Written, atime: u.ATime, mtime: u.MTime, ctime: u.CTime, due: u.Due}
+		n.unsaved = &unsaved{size: u.Size, written: u.Written, atime: u.ATime, mtime: u.MTime, ctime: u.CTime, due: u.Due, lost: u.Lost}
 	}
 	if d := s.Draft; d != nil {
 		n.open.draft = &draft{

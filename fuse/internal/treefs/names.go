@@ -38,6 +38,7 @@ func (t *FS) Moved(e *client.Entry) {
 			t.moves.add(t.moves.follow(n.name, n.nameSince), e.Path)
 		}
 		n.name, n.nameSince = e.Path, time.Now()
+		t.nodes.record(n)
 	}
 }
 

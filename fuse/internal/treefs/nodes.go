@@ -10,6 +10,7 @@ import (
 	"millrace/fuse/internal/fileattr"
 	"millrace/fuse/internal/kernel"
 	"millrace/internal/attr"
+	"millrace/internal/ledger"
 )
 
 // treeBit is set in the IDs of the nodes of trees, unless one is the root of the mount.
@@ -20,7 +21,7 @@ const treeBit = 1 << 63
 type node struct {
 	id, mount, inode uint64
 	back             bool   // under write-back
-	lookups          uint64 // references that the kernel holds; guarded by the table's lock
+	lookups          uint64 // references that the kernel holds; changed with both the table's lock and its own
 
 	// io is held to open, close or change the file, and shared by the reads of a live node. It is
 	// taken before all other locks.
@@ -47,6 +48,7 @@ type node struct {
 	checked   time.Time // when a read last asked for the newest version
 	wanted    time.Time // until when a writer is on its way to it
 	size      kernelSize
+	record    ledger.Slot
 	paged     uint64 // the version that the kernel's pages are of; 0: of none
 
 	// The permissions that the kernel was told last, the inode's ctime with them, and when that was.
@@ -60,6 +62,7 @@ type unsaved struct {
 	atime, mtime, ctime time.Time // atime may be zero
 	due                 time.Time // when it is committed by time
 	awaited             bool      // another mount waits for that
+	lost                bool      // in a crash
 }
 
 func (n *node) child(name string) client.Name {
@@ -169,7 +172,8 @@ func (n *node) show(e *client.Entry) view {
 
 // table holds the nodes that the kernel has of trees. It is safe for concurrent use.
 type table struct {
-	root *node // nil unless the root of the mount is in a tree
+	root   *node // nil unless the root of the mount is in a tree
+	ledger *ledger.Ledger
 
 	mu      sync.RWMutex
 	last    uint64
@@ -178,8 +182,8 @@ type table struct {
 	writing map[*node]struct{}
 }
 
-func newTable(root *client.Entry) *table {
-	t := &table{last: treeBit, byID: map[uint64]*node{}, current: map[uint64]*node{}, writing: map[*node]struct{}{}}
+func newTable(root *client.Entry, l *ledger.Ledger) *table {
+	t := &table{ledger: l, last: treeBit, byID: map[uint64]*node{}, current: map[uint64]*node{}, writing: map[*node]struct{}{}}
 	if inode := root.Inode(); inode != nil && !root.WriteBack {
 		t.root = &node{id: kernel.RootID, mount: root.MountID, inode: inode.Number, name: root.Path, latest: root}
 	}
@@ -253,13 +257,18 @@ func (t *table) retire(n *node) {
 func (t *table) hold(n *node) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	n.mu.Lock()
+	defer n.mu.Unlock()
 	n.lookups++
 }
 
 func (t *table) forget(n *node, count uint64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if n.lookups -= min(count, n.lookups); n.lookups == 0 {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.lookups -= min(count, n.lookups)
+	if t.record(n); n.lookups == 0 {
 		if delete(t.byID, n.id); t.current[n.inode] == n {
 			delete(t.current, n.inode)
 		}

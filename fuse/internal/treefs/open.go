@@ -11,12 +11,14 @@ import (
 	"millrace/fuse/internal/kernel"
 	"millrace/fuse/internal/openfile"
 	"millrace/internal/errs"
+	"millrace/internal/ledger"
 	"millrace/internal/wait"
 )
 
 // openInode is a node of a tree while it is open. The node's io guards it.
 type openInode struct {
 	count   int
+	record  ledger.Slot
 	readers map[*openFile]time.Time // of a live node, with the times of their opens; changed with its lock held too
 	backing openfile.Backing        // of a pinned node
 
@@ -252,6 +254,7 @@ func (t *FS) closeNode(n *node, writes bool) {
 	if open.count--; open.count > 0 {
 		return
 	}
+	t.Ledger.Erase(&open.record)
 	t.Files.Passthrough.Release(open.backing)
 	if open.file != nil {
 		_ = open.file.Close() // it was only read

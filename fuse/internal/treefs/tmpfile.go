@@ -25,7 +25,9 @@ func (t *FS) TmpfileWith(in *gofuse.CreateIn, dir string, out *gofuse.CreateOut,
 	file := client.NewInode{Unnamed: true, Open: true, Attr: mode.Attr(in.Owner), Plain: t.Look.IsPlain(mode.Masked(), in.Owner)}
 	status := t.CreateWith(in, dir, name, out, func(bool) (*client.Entry, gofuse.Status) { return makeFile(name, file) }, nil)
 	if status == gofuse.OK {
-		t.nodes.get(out.NodeId).unnamed.Store(true)
+		n := t.nodes.get(out.NodeId)
+		n.unnamed.Store(true)
+		t.recordNode(n)
 	}
 	return status
 }

@@ -112,7 +112,9 @@ func (t *FS) advance(n *node, e *client.Entry) error {
 	if err != nil {
 		return err
 	}
+	discards := false
 	if d := n.open.draft; d != nil && d.Entry() != e {
+		discards = n.unsaved != nil
 		if err := t.Leader.ResetWriter(d.Writer, e); err != nil {
 			_ = file.Close() // it was not read
 			return err
@@ -121,7 +123,9 @@ func (t *FS) advance(n *node, e *client.Entry) error {
 	if n.open.file != nil {
 		_ = n.open.file.Close() // it was only read
 	}
-	n.open.file = file
+	if n.open.file = file; !discards { // else those bytes count as lost until the truncation is committed
+		defer t.recordOpen(n)
+	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.version, n.unsaved, n.live = e, nil, true
