@@ -17,6 +17,7 @@ type tasks struct {
 	running sync.WaitGroup
 	slots   chan struct{} // one for each task of try
 	ahead   chan struct{} // and of tryAhead
+	long    chan struct{} // and of tryLong
 
 	closing sync.RWMutex // makes the check of closed and the start of a task one step
 	closed  atomic.Bool
@@ -25,7 +26,10 @@ type tasks struct {
 // newTasks takes only the values of ctx.
 func newTasks(ctx context.Context) *tasks {
 	life, cancel := context.WithCancel(context.WithoutCancel(ctx))
-	return &tasks{life: life, cancel: cancel, slots: make(chan struct{}, maxBackground), ahead: make(chan struct{}, maxAhead)}
+	return &tasks{
+		life: life, cancel: cancel,
+		slots: make(chan struct{}, maxBackground), ahead: make(chan struct{}, maxAhead), long: make(chan struct{}, maxWriters),
+	}
 }
 
 // start runs each loop in a goroutine.
@@ -40,6 +44,9 @@ func (t *tasks) try(f func(context.Context)) bool { return t.tryIn(t.slots, f) }
 
 // tryAhead is try for read-ahead.
 func (t *tasks) tryAhead(f func(context.Context)) { t.tryIn(t.ahead, f) }
+
+// tryLong is try for a writer that waits for the end of an outage.
+func (t *tasks) tryLong(f func(context.Context)) bool { return t.tryIn(t.long, f) }
 
 func (t *tasks) tryIn(slots chan struct{}, f func(context.Context)) bool {
 	t.closing.RLock()

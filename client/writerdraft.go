@@ -166,12 +166,14 @@ func (d *draft) giveUp(why error) error {
 // tell sends a request once, if a worker may have the draft. It is false if that has not answered, which does
 // little harm: a draft outlasts many KEEPs, and expires without a DISCARD.
 func (d *draft) tell(ctx context.Context, op api.DraftOp, save bool) bool {
-	if d.worker.Load() == nil {
-		return true
-	}
+	return d.worker.Load() == nil || d.notify(ctx, op, save) == nil
+}
+
+// notify sends a request without data once.
+func (d *draft) notify(ctx context.Context, op api.DraftOp, save bool) error {
 	r := &api.DraftRequest{Op: op, Id: d.id, MountId: d.mount, Path: []byte(d.path), Ref: d.ref(0), Save: save}
 	_, err := d.try(ctx, r, nil, within(tellFor))
-	return err == nil
+	return err
 }
 
 // limits say how long the answer to a request is waited for.

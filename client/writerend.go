@@ -5,14 +5,9 @@ import (
 	"context"
 	"errors"
 	"io/fs"
-	"time"
 
-	"millrace/api"
 	"millrace/internal/errs"
 )
-
-// salvageFor bounds the handing over of what is to be kept for recovery.
-const salvageFor = 10 * time.Second
 
 var errWriterClosed error = errs.E(errs.Invalid, "", "", fs.ErrClosed)
 
@@ -55,7 +50,7 @@ func (w *Writer) fail(err error) error {
 	return w.end(err)
 }
 
-// end gives back all that the writer has, and returns what its calls say from now on.
+// end ends the writer, and returns what its calls say from now on.
 func (w *Writer) end(why error) error {
 	if w.err != nil {
 		return w.err
@@ -69,8 +64,18 @@ func (w *Writer) end(why error) error {
 		if w.paused = nil; w.resend != nil { // the journal may own the chunk by now
 			_ = w.arrived(p.outcome)
 		}
+		if w.recovers() && !w.draft.Load().probe(context.WithoutCancel(w.life)) && w.c.tasks.tryLong(w.salvageLater) {
+			w.unreserve()
+			return w.err
+		}
 	}
-	if w.o.Recover && !w.nameless && !w.aborted.Load() {
+	w.free()
+	return w.err
+}
+
+// free ends the draft of a writer that has ended, and gives back what that holds.
+func (w *Writer) free() {
+	if w.recovers() {
 		w.salvage(w.life)
 	} else if d := w.draft.Load(); d != nil {
 		d.discard(w.life)
@@ -84,37 +89,4 @@ func (w *Writer) end(why error) error {
 	w.abandonRewrite(w.life)
 	w.setEntry(w.Entry()) // which is held no longer
 	w.c.writers.leave(w)
-	return w.err
-}
-
-// salvage sends the bytes that the worker may not have, and has it keep the draft. What fails
-// is left: the worker also keeps the draft of a writer that it does not hear of any more.
-func (w *Writer) salvage(ctx context.Context) {
-	if w.draft.Load() == nil && w.filling == nil {
-		return
-	}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), salvageFor)
-	defer cancel()
-	f, r := w.request(api.DraftOp_DRAFT_OP_WRITE)
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	d := f.current.Load()
-	if r.Ref = d.ref(0); d.unreachable.Load() {
-		return
-	}
-	for i, k := range []*chunk{w.sent, w.filling} {
-		if k == nil || d.commitSent {
-			continue
-		}
-		r.Number, r.Offset = w.number+uint64(i), k.off
-		if _, err := d.ask(ctx, r, k.data); err != nil {
-			break
-		}
-	}
-	var whole []byte
-	if d.commitSent && w.number == 0 && w.filling != nil { // the commit may have been refused before it began
-		whole = w.filling.data
-	}
-	r.Op, r.Save = api.DraftOp_DRAFT_OP_DISCARD, f.mayHave
-	_, _ = d.try(context.WithoutCancel(ctx), r, whole, within(tellFor))
 }

@@ -2,6 +2,7 @@ package client
 
 import (
 	"context"
+	"errors"
 	"time"
 
 	"millrace/api"
@@ -54,7 +55,9 @@ func (w *Writer) prepareHandover(ctx context.Context) error {
 	if err := w.quiesce(); w.paused != nil {
 		return err
 	}
-	if f := w.draft.Load(); f != nil {
+	if f := w.draft.Load(); f != nil && w.err != nil { // see salvageLater
+		return errs.E(errs.Busy, "write", w.path, errors.New("its close has failed, and it waits for its worker to keep it for recovery"))
+	} else if f != nil {
 		f.trySave(ctx)
 	}
 	return nil

@@ -191,6 +191,32 @@ func TestAFileThatIsClosedInAnOutageIsCommittedLater(t *testing.T) {
 	}
 }
 
+// Under write-through a failed close leaves the old object, so all of the new one has to be in the recovery directory.
+func TestAFileThatIsClosedWithoutItsWorkerIsKeptWhole(t *testing.T) {
+	testmode.Long(t)
+	o, rest := startOutages(t, "through", false), content("large", 5<<20+7)
+	log, state, large := o.written(t, "log", os.O_APPEND), o.written(t, "state", os.O_TRUNC), o.written(t, "large", os.O_TRUNC)
+	must.OK(t, second(large.Write(rest)))
+	o.Workers()[0].Kill()
+	wantTimeouts(t, log.Close, state.Close, large.Close)
+	must.Eventually(t, "they are released", func() bool {
+		n, err := o.mount.Metric(t.Context(), "millrace_fuse_writing_files")
+		return err == nil && n == 0
+	})
+	wantRefusal(t, remount(t, o.mount, o.mount.Program.Binary), "keep it for recovery")
+	must.OK(t, o.Workers()[0].Start())
+	must.Eventually(t, "all are kept", func() bool {
+		listed, _ := o.Run(t.Context(), "recovery", "ls")
+		return strings.Contains(listed, "/log") && strings.Contains(listed, "/state") && strings.Contains(listed, "/large")
+	})
+	wantFile(t, o.other+"state", []byte("old,"))
+	o.run(t, "recovery", "store", "--all")
+	wantFile(t, o.other+"log", []byte("old,before,"))
+	wantFile(t, o.other+"state", []byte("before,"))
+	wantFile(t, o.other+"large", append([]byte("before,"), rest...))
+	must.Eventually(t, "it is remounted", func() bool { return remount(t, o.mount, o.mount.Program.Binary) == nil })
+}
+
 func TestALockStaysUntilItsLateCommit(t *testing.T) {
 	testmode.Long(t)
 	for _, mode := range []string{"native", "through"} {

@@ -1,0 +1,81 @@
+package client
+
+import (
+	"context"
+	"time"
+
+	"millrace/api"
+	"millrace/client/internal/retry"
+)
+
+// How a writer with WriteOptions.Recover leaves what it could not commit in its worker's recovery directory.
+
+// salvageFor bounds the sending of those bytes.
+const salvageFor = 10 * time.Second
+
+func (w *Writer) recovers() bool { return w.o.Recover && !w.nameless && !w.aborted.Load() }
+
+// salvageLater is for a mount's writer that has ended during an outage. It keeps its draft and its last
+// chunks until the worker answers, for as long as an open file would wait. It never repeats the commit,
+// which could overwrite what the program has written after its close failed.
+func (w *Writer) salvageLater(ctx context.Context) {
+	f, since := w.draft.Load(), time.Now()
+	for backoff := (retry.Backoff{}); f.mayReturn(ctx, since) && backoff.Wait(ctx, nil); {
+		if f.probe(ctx) {
+			break
+		}
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.free()
+}
+
+// probe reports whether the draft's worker answers.
+func (f *failover) probe(ctx context.Context) bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	d := f.current.Load()
+	err := d.notify(ctx, api.DraftOp_DRAFT_OP_KEEP, false)
+	d.unreachable.Store(err != nil)
+	return err == nil
+}
+
+// mayReturn reports whether a worker that has not answered since a time is worth waiting for.
+func (f *failover) mayReturn(ctx context.Context, since time.Time) bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	at := f.current.Load().worker.Load()
+	return at == nil || f.isPatient(ctx, since, f.c.router.HasOther(*at))
+}
+
+// salvage sends the bytes that the worker may not have, and has it keep the draft. What fails
+// is left: the worker also keeps the draft of a writer that it does not hear of any more.
+func (w *Writer) salvage(ctx context.Context) {
+	if w.draft.Load() == nil && w.filling == nil {
+		return
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), salvageFor)
+	defer cancel()
+	f, r := w.request(api.DraftOp_DRAFT_OP_WRITE)
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	d := f.current.Load()
+	if r.Ref = d.ref(0); d.unreachable.Load() {
+		return
+	}
+	for i, k := range []*chunk{w.sent, w.filling} {
+		if k == nil || d.commitSent {
+			continue
+		}
+		r.Number, r.Offset = w.number+uint64(i), k.off
+		if _, err := d.ask(ctx, r, k.data); err != nil {
+			break
+		}
+	}
+	var whole []byte
+	if d.commitSent && w.number == 0 && w.filling != nil { // the commit may have been refused before it began
+		whole = w.filling.data
+	}
+	r.Op, r.Save = api.DraftOp_DRAFT_OP_DISCARD, f.mayHave
+	_, _ = d.try(context.WithoutCancel(ctx), r, whole, within(tellFor))
+}
