@@ -6,6 +6,7 @@ import (
 	"context"
 	"os"
 	"os/exec"
+	"slices"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -70,8 +71,15 @@ func Stat(d rig.Dataset) Workload {
 
 // OpenClose opens and closes the first 3,000 files.
 func OpenClose(d rig.Dataset) Workload {
-	return oneByOne(d.Objects[:min(3000, len(d.Objects))], func(path string) error { return withFile(path, func(int) error { return nil }) })
+	return oneByOne(d.Objects[:min(3000, len(d.Objects))], openAndClose)
 }
+
+// Reopen is OpenClose so many times over, which tells builds apart by a few percent.
+func Reopen(d rig.Dataset, times int) Workload {
+	return oneByOne(slices.Repeat(d.Objects, times), openAndClose)
+}
+
+func openAndClose(path string) error { return withFile(path, func(int) error { return nil }) }
 
 func oneByOne(files []rig.Object, do func(path string) error) Workload {
 	return func(ctx context.Context, t *Turn) error {
