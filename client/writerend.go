@@ -2,7 +2,6 @@ package client
 
 import (
 	"cmp"
-	"context"
 	"errors"
 	"io/fs"
 
@@ -64,7 +63,7 @@ func (w *Writer) end(why error) error {
 		if w.paused = nil; w.resend != nil { // the journal may own the chunk by now
 			_ = w.arrived(p.outcome)
 		}
-		if w.recovers() && !w.draft.Load().probe(context.WithoutCancel(w.life)) && w.c.tasks.tryLong(w.salvageLater) {
+		if w.recovers() && !w.draft.Load().probe(w.life) && w.c.tasks.tryLong(w.salvageLater) {
 			w.unreserve()
 			return w.err
 		}

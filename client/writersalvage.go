@@ -30,12 +30,12 @@ func (w *Writer) salvageLater(ctx context.Context) {
 	w.free()
 }
 
-// probe reports whether the draft's worker answers.
+// probe reports whether the draft's worker answers, also after the end of ctx.
 func (f *failover) probe(ctx context.Context) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	d := f.current.Load()
-	err := d.notify(ctx, api.DraftOp_DRAFT_OP_KEEP, false)
+	err := d.notify(context.WithoutCancel(ctx), api.DraftOp_DRAFT_OP_KEEP, false)
 	d.unreachable.Store(err != nil)
 	return err == nil
 }
