@@ -135,8 +135,8 @@ func TestCrashDuringACommitWithoutMasters(t *testing.T) {
 	}
 }
 
-// appendUnderLock returns the lines that were confirmed. Each says where it belongs.
-func appendUnderLock(name string, done *atomic.Bool) (confirmed []string, _ error) {
+// appendUnderLock returns the lines that were confirmed, and counts them meanwhile. Each says where it belongs.
+func appendUnderLock(name string, done *atomic.Bool, count *atomic.Int64) (confirmed []string, _ error) {
 	for !done.Load() {
 		var info os.FileInfo
 		f, err := os.OpenFile(name, os.O_WRONLY, 0)
@@ -153,6 +153,7 @@ func appendUnderLock(name string, done *atomic.Bool) (confirmed []string, _ erro
 		}
 		if err = cmp.Or(err, f.Close()); err == nil {
 			confirmed = append(confirmed, line)
+			count.Add(1)
 		} else if !errors.Is(err, unix.EIO) && !errors.Is(err, unix.ESTALE) && !errors.Is(err, unix.EINTR) {
 			return nil, err
 		}
@@ -165,12 +166,14 @@ func TestCrashesUnderLoad(t *testing.T) {
 	eachRemount(t, func(t *testing.T, o *outages) {
 		t.Helper()
 		var done atomic.Bool
+		defer done.Store(true)
 		var all errgroup.Group
 		putFile(t, o.dir+"lines", nil)
 		var confirmed [3][]string
+		var counts [3]atomic.Int64
 		for i, dir := range []string{o.dir, o.dir, o.other} {
 			all.Go(func() (err error) {
-				confirmed[i], err = appendUnderLock(dir+"lines", &done)
+				confirmed[i], err = appendUnderLock(dir+"lines", &done, &counts[i])
 				return err
 			})
 		}
@@ -182,9 +185,14 @@ func TestCrashesUnderLoad(t *testing.T) {
 			}
 			return nil
 		})
-		for range 15 {
-			must.OK(t, wait.For(t.Context(), rand.N(150*time.Millisecond)))
-			crashMount(t, o.mount)
+		for range 5 {
+			for range 3 {
+				must.OK(t, wait.For(t.Context(), rand.N(150*time.Millisecond)))
+				crashMount(t, o.mount)
+			}
+			here := func() int64 { return counts[0].Load() + counts[1].Load() }
+			before := here()
+			must.Eventually(t, "the mount confirms a line again", func() bool { return here() > before })
 		}
 		done.Store(true)
 		must.OK(t, all.Wait())
@@ -194,9 +202,15 @@ func TestCrashesUnderLoad(t *testing.T) {
 				t.Fatalf("%q was confirmed, and is there %d times: %v", line, n, err)
 			}
 		}
-		if len(confirmed[0]) == 0 {
-			t.Error("nothing was confirmed")
-		}
+	})
+}
+
+// notificationWaits reports whether a thread of a mount waits for the kernel's lock of a directory.
+func notificationWaits(mount *Process) bool {
+	threads, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/wchan", mount.ServingPID()))
+	return slices.ContainsFunc(threads, func(name string) bool {
+		in, _ := os.ReadFile(name)
+		return bytes.Contains(in, []byte("fuse_reverse_inval")) || bytes.Contains(in, []byte("rwsem_down_write"))
 	})
 }
 
@@ -205,23 +219,35 @@ func TestCrashesUnderLoad(t *testing.T) {
 func TestCrashOfAProcessThatCannotEnd(t *testing.T) {
 	testmode.Long(t)
 	up, other, dir := startUp(t, "--ufs-opt write=through")
-	putFile(t, dir+"/one/f", []byte("f"))
-	wantFile(t, dir+"/one/f", []byte("f"))
-	wantFile(t, dir+"/two/f", []byte("f"))
-	must.OK(t, other.Pause())
+	t.Cleanup(func() { _ = other.Resume() })
 	var calls errgroup.Group // which are in flight, and may fail
-	calls.Go(func() error { return os.Mkdir(dir+"/one/d", 0o755) })
-	must.Eventually(t, "it is made", func() bool { return second(os.Stat(strings.TrimPrefix(up.URI, "file://")+"/d")) == nil })
-	calls.Go(func() error { return second(up.Run(t.Context(), "rm", "/f")) })
-	must.Eventually(t, "a notification waits", func() bool {
-		threads, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/wchan", up.ServingPID()))
-		return slices.ContainsFunc(threads, func(name string) bool {
-			in, _ := os.ReadFile(name)
-			return bytes.Contains(in, []byte("fuse_reverse_inval")) || bytes.Contains(in, []byte("rwsem_down_write"))
+	var made string
+	// The mkdir waits for only 2 s, and the kernel may have dropped the name of the file before. So it can take several rounds.
+	must.Eventually(t, "a notification waits", func() (waits bool) {
+		must.OK(t, errors.Join(calls.Wait(), other.Resume()))
+		made = fmt.Sprint("/d", rand.Uint64())
+		putFile(t, dir+"/one/f", []byte(made))
+		must.Eventually(t, "the other mount has caught up", func() bool {
+			got, _ := os.ReadFile(dir + "/two/f")
+			return string(got) == made
 		})
+		wantFile(t, dir+"/one/f", []byte(made))
+		must.OK(t, other.Pause())
+		var returned atomic.Bool
+		calls.Go(func() error {
+			defer returned.Store(true)
+			return os.Mkdir(dir+"/one"+made, 0o755)
+		})
+		must.Eventually(t, "it is made", func() bool { return second(os.Stat(strings.TrimPrefix(up.URI, "file://")+made)) == nil })
+		calls.Go(func() error { return second(up.Run(t.Context(), "rm", "/f")) })
+		must.Eventually(t, "a notification waits, or the mkdir returns", func() bool {
+			waits = notificationWaits(up.Process)
+			return waits || returned.Load()
+		})
+		return waits
 	})
 	crashMount(t, up.Process)
 	must.OK(t, other.Resume())
 	t.Log(calls.Wait())
-	must.OK(t, second(os.Stat(dir+"/one/d")))
+	must.OK(t, second(os.Stat(dir+"/one"+made)))
 }
