@@ -34,7 +34,7 @@ func replaced(name string, d rig.Dataset, alone system.System, within time.Durat
 		Name: name, Needs: system.Needs{Server: system.Generated, Stored: []rig.Dataset{d}},
 		Systems: []system.System{alone, system.Up{OnDisk: true}.Named("up")},
 		Targets: []score.Target{score.Highest().In(slowestCall).On(alone.Name).AtMost(float64(within.Milliseconds()))},
-		Work: work.Steps(work.Untimed(work.Find(d, work.Size(d), "-ls")), work.Untimed(func(ctx context.Context, t *work.Turn) error {
+		Work: work.Steps(work.Untimed(work.Find(d, work.Size(d), "-ls")), func(ctx context.Context, t *work.Turn) error {
 			var slowest time.Duration
 			call := func(ctx context.Context, _ int) error {
 				began := time.Now()
@@ -42,9 +42,11 @@ func replaced(name string, d rig.Dataset, alone system.System, within time.Durat
 				slowest = max(slowest, time.Since(began))
 				return cmp.Or(err, wait.For(ctx, time.Millisecond))
 			}
-			err := repeatDuring(ctx, t, work.Count(1, "calls"), 1, call, func(ctx context.Context) error { return replace(ctx, t) })
+			err := work.Untimed(func(ctx context.Context, t *work.Turn) error {
+				return repeatDuring(ctx, t, work.Count(1, "calls"), 1, call, func(ctx context.Context) error { return replace(ctx, t) })
+			})(ctx, t)
 			t.Note(slowestCall, float64(slowest.Milliseconds()), "ms")
 			return err
-		}), work.Phase("find afterwards", work.Find(d, work.Size(d), "-ls"))),
+		}, work.Phase("find afterwards", work.Find(d, work.Size(d), "-ls"))),
 	}
 }
