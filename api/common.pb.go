@@ -886,8 +886,9 @@ type WorkerInfo struct {
 	Addresses     *WorkerAddresses       `protobuf:"bytes,2,opt,name=addresses,proto3" json:"addresses,omitempty"`
 	State         string                 `protobuf:"bytes,3,opt,name=state,proto3" json:"state,omitempty"` // "live", "suspect", "lost", "draining"
 	Tiers         []*Tier                `protobuf:"bytes,4,rep,name=tiers,proto3" json:"tiers,omitempty"`
-	Version       string                 `protobuf:"bytes,5,opt,name=version,proto3" json:"version,omitempty"` // of its program; empty: it does not say, as older ones
-	Writes        *WorkerWrites          `protobuf:"bytes,6,opt,name=writes,proto3" json:"writes,omitempty"`   // by its last heartbeat
+	Version       string                 `protobuf:"bytes,5,opt,name=version,proto3" json:"version,omitempty"`     // of its program; empty: it does not say, as older ones
+	Writes        *WorkerWrites          `protobuf:"bytes,6,opt,name=writes,proto3" json:"writes,omitempty"`       // by its last heartbeat
+	Duplicate     string                 `protobuf:"bytes,7,opt,name=duplicate,proto3" json:"duplicate,omitempty"` // the gRPC address of a second process with its ID, which is refused
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -962,6 +963,13 @@ func (x *WorkerInfo) GetWrites() *WorkerWrites {
 		return x.Writes
 	}
 	return nil
+}
+
+func (x *WorkerInfo) GetDuplicate() string {
+	if x != nil {
+		return x.Duplicate
+	}
+	return ""
 }
 
 // Counters are sums since a process started.
@@ -2298,7 +2306,7 @@ const file_common_proto_rawDesc = "" +
 	"\x0efailure_domain\x18\x06 \x01(\tR\rfailureDomain\"=\n" +
 	"\x05Build\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\tR\aversion\x12\x1a\n" +
-	"\bfeatures\x18\x02 \x03(\tR\bfeatures\"\xe4\x01\n" +
+	"\bfeatures\x18\x02 \x03(\tR\bfeatures\"\x82\x02\n" +
 	"\n" +
 	"WorkerInfo\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12:\n" +
@@ -2306,7 +2314,8 @@ const file_common_proto_rawDesc = "" +
 	"\x05state\x18\x03 \x01(\tR\x05state\x12'\n" +
 	"\x05tiers\x18\x04 \x03(\v2\x11.millrace.v1.TierR\x05tiers\x12\x18\n" +
 	"\aversion\x18\x05 \x01(\tR\aversion\x121\n" +
-	"\x06writes\x18\x06 \x01(\v2\x19.millrace.v1.WorkerWritesR\x06writes\"\xc5\x06\n" +
+	"\x06writes\x18\x06 \x01(\v2\x19.millrace.v1.WorkerWritesR\x06writes\x12\x1c\n" +
+	"\tduplicate\x18\a \x01(\tR\tduplicate\"\xc5\x06\n" +
 	"\bCounters\x12!\n" +
 	"\fbytes_served\x18\x01 \x01(\x03R\vbytesServed\x12$\n" +
 	"\x0eufs_bytes_read\x18\x02 \x01(\x03R\fufsBytesRead\x12$\n" +

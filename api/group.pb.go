@@ -255,6 +255,7 @@ type AnnounceReply struct {
 	UfsTroubles   []*UFSTrouble     `protobuf:"bytes,30,rep,name=ufs_troubles,json=ufsTroubles,proto3" json:"ufs_troubles,omitempty"` // of the leader, which asks the under-stores
 	Security      []*MemberSecurity `protobuf:"bytes,90,rep,name=security,proto3" json:"security,omitempty"`                          // of all masters
 	Native        *NativeHealth     `protobuf:"bytes,100,opt,name=native,proto3" json:"native,omitempty"`
+	OldImage      string            `protobuf:"bytes,4,opt,name=old_image,json=oldImage,proto3" json:"old_image,omitempty"` // as in StatusReply
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -329,6 +330,13 @@ func (x *AnnounceReply) GetNative() *NativeHealth {
 		return x.Native
 	}
 	return nil
+}
+
+func (x *AnnounceReply) GetOldImage() string {
+	if x != nil {
+		return x.OldImage
+	}
+	return ""
 }
 
 type LeaderRequest struct {
@@ -1031,14 +1039,15 @@ const file_group_proto_rawDesc = "" +
 	"\rapplied_index\x18\x05 \x01(\x04R\fappliedIndex\x12\x14\n" +
 	"\x05empty\x18\x06 \x01(\bR\x05empty\x12(\n" +
 	"\x05build\x18\a \x01(\v2\x12.millrace.v1.BuildR\x05build\x127\n" +
-	"\bsecurity\x18Z \x01(\v2\x1b.millrace.v1.MemberSecurityR\bsecurity\"\xe1\x03\n" +
+	"\bsecurity\x18Z \x01(\v2\x1b.millrace.v1.MemberSecurityR\bsecurity\"\xfe\x03\n" +
 	"\rAnnounceReply\x12\x16\n" +
 	"\x06member\x18\x01 \x01(\bR\x06member\x12D\n" +
 	"\bversions\x18\x02 \x03(\v2(.millrace.v1.AnnounceReply.VersionsEntryR\bversions\x12>\n" +
 	"\x06builds\x18\x03 \x03(\v2&.millrace.v1.AnnounceReply.BuildsEntryR\x06builds\x12:\n" +
 	"\fufs_troubles\x18\x1e \x03(\v2\x17.millrace.v1.UFSTroubleR\vufsTroubles\x127\n" +
 	"\bsecurity\x18Z \x03(\v2\x1b.millrace.v1.MemberSecurityR\bsecurity\x121\n" +
-	"\x06native\x18d \x01(\v2\x19.millrace.v1.NativeHealthR\x06native\x1a;\n" +
+	"\x06native\x18d \x01(\v2\x19.millrace.v1.NativeHealthR\x06native\x12\x1b\n" +
+	"\told_image\x18\x04 \x01(\tR\boldImage\x1a;\n" +
 	"\rVersionsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1aM\n" +

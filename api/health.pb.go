@@ -410,10 +410,11 @@ type WorkerReplicas struct {
 	Domain        string                 `protobuf:"bytes,2,opt,name=domain,proto3" json:"domain,omitempty"`
 	Replicas      int64                  `protobuf:"varint,3,opt,name=replicas,proto3" json:"replicas,omitempty"`
 	Bytes         int64                  `protobuf:"varint,4,opt,name=bytes,proto3" json:"bytes,omitempty"`
-	FreeBytes     int64                  `protobuf:"varint,5,opt,name=free_bytes,json=freeBytes,proto3" json:"free_bytes,omitempty"` // as it last reported
-	Unfit         string                 `protobuf:"bytes,6,opt,name=unfit,proto3" json:"unfit,omitempty"`                           // why it takes no replicas, if it has said so
-	Full          bool                   `protobuf:"varint,7,opt,name=full,proto3" json:"full,omitempty"`                            // it has reported too little space for another replica
-	Draining      bool                   `protobuf:"varint,8,opt,name=draining,proto3" json:"draining,omitempty"`                    // when the survey began. A drain is done when this is set and replicas is 0
+	FreeBytes     int64                  `protobuf:"varint,5,opt,name=free_bytes,json=freeBytes,proto3" json:"free_bytes,omitempty"`       // as it last reported
+	Unfit         string                 `protobuf:"bytes,6,opt,name=unfit,proto3" json:"unfit,omitempty"`                                 // why it takes no replicas, if it has said so
+	Full          bool                   `protobuf:"varint,7,opt,name=full,proto3" json:"full,omitempty"`                                  // it has reported too little space for another replica
+	Draining      bool                   `protobuf:"varint,8,opt,name=draining,proto3" json:"draining,omitempty"`                          // when the survey began. A drain is done when this is set and replicas is 0
+	BadReplicas   int64                  `protobuf:"varint,9,opt,name=bad_replicas,json=badReplicas,proto3" json:"bad_replicas,omitempty"` // that are missing, short or damaged, and not replaced yet
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -504,6 +505,13 @@ func (x *WorkerReplicas) GetDraining() bool {
 	return false
 }
 
+func (x *WorkerReplicas) GetBadReplicas() int64 {
+	if x != nil {
+		return x.BadReplicas
+	}
+	return 0
+}
+
 var File_health_proto protoreflect.FileDescriptor
 
 const file_health_proto_rawDesc = "" +
@@ -551,7 +559,7 @@ const file_health_proto_rawDesc = "" +
 	"\ruploaded_keys\x18\b \x01(\x03R\fuploadedKeys\x12%\n" +
 	"\x0euploaded_bytes\x18\t \x01(\x03R\ruploadedBytes\x12'\n" +
 	"\x0ffailed_attempts\x18\n" +
-	" \x01(\x03R\x0efailedAttempts\"\xd7\x01\n" +
+	" \x01(\x03R\x0efailedAttempts\"\xfa\x01\n" +
 	"\x0eWorkerReplicas\x12\x16\n" +
 	"\x06worker\x18\x01 \x01(\tR\x06worker\x12\x16\n" +
 	"\x06domain\x18\x02 \x01(\tR\x06domain\x12\x1a\n" +
@@ -561,7 +569,8 @@ const file_health_proto_rawDesc = "" +
 	"free_bytes\x18\x05 \x01(\x03R\tfreeBytes\x12\x14\n" +
 	"\x05unfit\x18\x06 \x01(\tR\x05unfit\x12\x12\n" +
 	"\x04full\x18\a \x01(\bR\x04full\x12\x1a\n" +
-	"\bdraining\x18\b \x01(\bR\bdrainingB\x0eZ\fmillrace/apib\x06proto3"
+	"\bdraining\x18\b \x01(\bR\bdraining\x12!\n" +
+	"\fbad_replicas\x18\t \x01(\x03R\vbadReplicasB\x0eZ\fmillrace/apib\x06proto3"
 
 var (
 	file_health_proto_rawDescOnce sync.Once

@@ -1827,6 +1827,7 @@ type StatusReply struct {
 	Rules          []*RuleStatus        `protobuf:"bytes,80,rep,name=rules,proto3" json:"rules,omitempty"`
 	Security       []*MemberSecurity    `protobuf:"bytes,90,rep,name=security,proto3" json:"security,omitempty"`                                                                                                             // none where it is off for all members
 	WorkerCounters map[string]*Counters `protobuf:"bytes,45,rep,name=worker_counters,json=workerCounters,proto3" json:"worker_counters,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"` // each worker's part of counters, by its ID
+	OldImage       string               `protobuf:"bytes,12,opt,name=old_image,json=oldImage,proto3" json:"old_image,omitempty"`                                                                                             // how the leader knows that its state is not the newest; empty if it does not
 	Native         *NativeHealth        `protobuf:"bytes,100,opt,name=native,proto3" json:"native,omitempty"`                                                                                                                // absent without a native under-store, a leader, or its first survey
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
@@ -1965,6 +1966,13 @@ func (x *StatusReply) GetWorkerCounters() map[string]*Counters {
 		return x.WorkerCounters
 	}
 	return nil
+}
+
+func (x *StatusReply) GetOldImage() string {
+	if x != nil {
+		return x.OldImage
+	}
+	return ""
 }
 
 func (x *StatusReply) GetNative() *NativeHealth {
@@ -2799,6 +2807,8 @@ type HeartbeatRequest struct {
 	RulesVersion   uint64                 `protobuf:"varint,80,opt,name=rules_version,json=rulesVersion,proto3" json:"rules_version,omitempty"` // of the rules that the worker has
 	Security       *MemberSecurity        `protobuf:"bytes,90,opt,name=security,proto3" json:"security,omitempty"`
 	Writes         *WorkerWrites          `protobuf:"bytes,11,opt,name=writes,proto3" json:"writes,omitempty"`
+	Seen           *HistoryMark           `protobuf:"bytes,12,opt,name=seen,proto3" json:"seen,omitempty"`            // the newest that a leader has given it
+	Duplicate      bool                   `protobuf:"varint,13,opt,name=duplicate,proto3" json:"duplicate,omitempty"` // a leader has said that another process runs with its ID
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -2931,6 +2941,142 @@ func (x *HeartbeatRequest) GetWrites() *WorkerWrites {
 	return nil
 }
 
+func (x *HeartbeatRequest) GetSeen() *HistoryMark {
+	if x != nil {
+		return x.Seen
+	}
+	return nil
+}
+
+func (x *HeartbeatRequest) GetDuplicate() bool {
+	if x != nil {
+		return x.Duplicate
+	}
+	return false
+}
+
+// HistoryMark is a point in the history of the masters' state.
+type HistoryMark struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	ClusterId     string                 `protobuf:"bytes,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
+	Epoch         uint64                 `protobuf:"fixed64,2,opt,name=epoch,proto3" json:"epoch,omitempty"` // 0: before the first
+	Index         uint64                 `protobuf:"varint,3,opt,name=index,proto3" json:"index,omitempty"`  // of the Raft log
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *HistoryMark) Reset() {
+	*x = HistoryMark{}
+	mi := &file_master_proto_msgTypes[43]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *HistoryMark) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*HistoryMark) ProtoMessage() {}
+
+func (x *HistoryMark) ProtoReflect() protoreflect.Message {
+	mi := &file_master_proto_msgTypes[43]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use HistoryMark.ProtoReflect.Descriptor instead.
+func (*HistoryMark) Descriptor() ([]byte, []int) {
+	return file_master_proto_rawDescGZIP(), []int{43}
+}
+
+func (x *HistoryMark) GetClusterId() string {
+	if x != nil {
+		return x.ClusterId
+	}
+	return ""
+}
+
+func (x *HistoryMark) GetEpoch() uint64 {
+	if x != nil {
+		return x.Epoch
+	}
+	return 0
+}
+
+func (x *HistoryMark) GetIndex() uint64 {
+	if x != nil {
+		return x.Index
+	}
+	return 0
+}
+
+// WorkerRun is who makes a worker's call to the leader. It travels in the metadata, as WorkerRunKey.
+type WorkerRun struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	WorkerId      string                 `protobuf:"bytes,1,opt,name=worker_id,json=workerId,proto3" json:"worker_id,omitempty"`
+	StartEpoch    uint64                 `protobuf:"varint,2,opt,name=start_epoch,json=startEpoch,proto3" json:"start_epoch,omitempty"`
+	Seen          *HistoryMark           `protobuf:"bytes,3,opt,name=seen,proto3" json:"seen,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *WorkerRun) Reset() {
+	*x = WorkerRun{}
+	mi := &file_master_proto_msgTypes[44]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *WorkerRun) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*WorkerRun) ProtoMessage() {}
+
+func (x *WorkerRun) ProtoReflect() protoreflect.Message {
+	mi := &file_master_proto_msgTypes[44]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use WorkerRun.ProtoReflect.Descriptor instead.
+func (*WorkerRun) Descriptor() ([]byte, []int) {
+	return file_master_proto_rawDescGZIP(), []int{44}
+}
+
+func (x *WorkerRun) GetWorkerId() string {
+	if x != nil {
+		return x.WorkerId
+	}
+	return ""
+}
+
+func (x *WorkerRun) GetStartEpoch() uint64 {
+	if x != nil {
+		return x.StartEpoch
+	}
+	return 0
+}
+
+func (x *WorkerRun) GetSeen() *HistoryMark {
+	if x != nil {
+		return x.Seen
+	}
+	return nil
+}
+
 // BlockHeat is how much other hosts read of a block from one worker.
 type BlockHeat struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -2943,7 +3089,7 @@ type BlockHeat struct {
 
 func (x *BlockHeat) Reset() {
 	*x = BlockHeat{}
-	mi := &file_master_proto_msgTypes[43]
+	mi := &file_master_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2955,7 +3101,7 @@ func (x *BlockHeat) String() string {
 func (*BlockHeat) ProtoMessage() {}
 
 func (x *BlockHeat) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[43]
+	mi := &file_master_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2968,7 +3114,7 @@ func (x *BlockHeat) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BlockHeat.ProtoReflect.Descriptor instead.
 func (*BlockHeat) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{43}
+	return file_master_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *BlockHeat) GetFileId() []byte {
@@ -2999,16 +3145,18 @@ type HeartbeatReply struct {
 	Mounts        *Mounts                `protobuf:"bytes,3,opt,name=mounts,proto3" json:"mounts,omitempty"`                      // when the worker's is older
 	Placement     *Placement             `protobuf:"bytes,4,opt,name=placement,proto3" json:"placement,omitempty"`                // when the worker's is older
 	ClusterId     string                 `protobuf:"bytes,5,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
-	MasterId      string                 `protobuf:"bytes,6,opt,name=master_id,json=masterId,proto3" json:"master_id,omitempty"` // who answers
-	Masters       []*MasterAddress       `protobuf:"bytes,7,rep,name=masters,proto3" json:"masters,omitempty"`                   // all of the group
-	Rules         *Rules                 `protobuf:"bytes,80,opt,name=rules,proto3" json:"rules,omitempty"`                      // when the worker's are older
+	MasterId      string                 `protobuf:"bytes,6,opt,name=master_id,json=masterId,proto3" json:"master_id,omitempty"`                 // who answers
+	Masters       []*MasterAddress       `protobuf:"bytes,7,rep,name=masters,proto3" json:"masters,omitempty"`                                   // all of the group
+	ChecksHistory bool                   `protobuf:"varint,8,opt,name=checks_history,json=checksHistory,proto3" json:"checks_history,omitempty"` // false: an older master
+	Mark          *HistoryMark           `protobuf:"bytes,9,opt,name=mark,proto3" json:"mark,omitempty"`                                         // of this moment, from a leader whose history has HeartbeatRequest.seen
+	Rules         *Rules                 `protobuf:"bytes,80,opt,name=rules,proto3" json:"rules,omitempty"`                                      // when the worker's are older
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *HeartbeatReply) Reset() {
 	*x = HeartbeatReply{}
-	mi := &file_master_proto_msgTypes[44]
+	mi := &file_master_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3020,7 +3168,7 @@ func (x *HeartbeatReply) String() string {
 func (*HeartbeatReply) ProtoMessage() {}
 
 func (x *HeartbeatReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[44]
+	mi := &file_master_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3033,7 +3181,7 @@ func (x *HeartbeatReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeartbeatReply.ProtoReflect.Descriptor instead.
 func (*HeartbeatReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{44}
+	return file_master_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *HeartbeatReply) GetRegistered() bool {
@@ -3085,6 +3233,20 @@ func (x *HeartbeatReply) GetMasters() []*MasterAddress {
 	return nil
 }
 
+func (x *HeartbeatReply) GetChecksHistory() bool {
+	if x != nil {
+		return x.ChecksHistory
+	}
+	return false
+}
+
+func (x *HeartbeatReply) GetMark() *HistoryMark {
+	if x != nil {
+		return x.Mark
+	}
+	return nil
+}
+
 func (x *HeartbeatReply) GetRules() *Rules {
 	if x != nil {
 		return x.Rules
@@ -3103,7 +3265,7 @@ type MasterAddress struct {
 
 func (x *MasterAddress) Reset() {
 	*x = MasterAddress{}
-	mi := &file_master_proto_msgTypes[45]
+	mi := &file_master_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3115,7 +3277,7 @@ func (x *MasterAddress) String() string {
 func (*MasterAddress) ProtoMessage() {}
 
 func (x *MasterAddress) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[45]
+	mi := &file_master_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3128,7 +3290,7 @@ func (x *MasterAddress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MasterAddress.ProtoReflect.Descriptor instead.
 func (*MasterAddress) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{45}
+	return file_master_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *MasterAddress) GetId() string {
@@ -3167,7 +3329,7 @@ type ReportBlocksRequest struct {
 
 func (x *ReportBlocksRequest) Reset() {
 	*x = ReportBlocksRequest{}
-	mi := &file_master_proto_msgTypes[46]
+	mi := &file_master_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3179,7 +3341,7 @@ func (x *ReportBlocksRequest) String() string {
 func (*ReportBlocksRequest) ProtoMessage() {}
 
 func (x *ReportBlocksRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[46]
+	mi := &file_master_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3192,7 +3354,7 @@ func (x *ReportBlocksRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportBlocksRequest.ProtoReflect.Descriptor instead.
 func (*ReportBlocksRequest) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{46}
+	return file_master_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *ReportBlocksRequest) GetWorkerId() string {
@@ -3260,7 +3422,7 @@ type ReportBlocksReply struct {
 
 func (x *ReportBlocksReply) Reset() {
 	*x = ReportBlocksReply{}
-	mi := &file_master_proto_msgTypes[47]
+	mi := &file_master_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3272,7 +3434,7 @@ func (x *ReportBlocksReply) String() string {
 func (*ReportBlocksReply) ProtoMessage() {}
 
 func (x *ReportBlocksReply) ProtoReflect() protoreflect.Message {
-	mi := &file_master_proto_msgTypes[47]
+	mi := &file_master_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3285,7 +3447,7 @@ func (x *ReportBlocksReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportBlocksReply.ProtoReflect.Descriptor instead.
 func (*ReportBlocksReply) Descriptor() ([]byte, []int) {
-	return file_master_proto_rawDescGZIP(), []int{47}
+	return file_master_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *ReportBlocksReply) GetNeedFull() bool {
@@ -3445,7 +3607,7 @@ const file_master_proto_rawDesc = "" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\x12\x14\n" +
 	"\x05state\x18\x03 \x01(\tR\x05state\x12\x18\n" +
 	"\aversion\x18\x04 \x01(\tR\aversion\x12\x12\n" +
-	"\x04http\x18( \x01(\tR\x04http\"\xfb\x06\n" +
+	"\x04http\x18( \x01(\tR\x04http\"\x98\a\n" +
 	"\vStatusReply\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x16\n" +
@@ -3463,7 +3625,8 @@ const file_master_proto_rawDesc = "" +
 	"\bgateways\x18\x1f \x03(\v2\x14.millrace.v1.GatewayR\bgateways\x12-\n" +
 	"\x05rules\x18P \x03(\v2\x17.millrace.v1.RuleStatusR\x05rules\x127\n" +
 	"\bsecurity\x18Z \x03(\v2\x1b.millrace.v1.MemberSecurityR\bsecurity\x12U\n" +
-	"\x0fworker_counters\x18- \x03(\v2,.millrace.v1.StatusReply.WorkerCountersEntryR\x0eworkerCounters\x121\n" +
+	"\x0fworker_counters\x18- \x03(\v2,.millrace.v1.StatusReply.WorkerCountersEntryR\x0eworkerCounters\x12\x1b\n" +
+	"\told_image\x18\f \x01(\tR\boldImage\x121\n" +
 	"\x06native\x18d \x01(\v2\x19.millrace.v1.NativeHealthR\x06native\x1aX\n" +
 	"\x13WorkerCountersEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12+\n" +
@@ -3532,7 +3695,7 @@ const file_master_proto_rawDesc = "" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x124\n" +
 	"\tplacement\x18\x02 \x01(\v2\x16.millrace.v1.PlacementR\tplacement\x12+\n" +
 	"\x06mounts\x18\x03 \x01(\v2\x13.millrace.v1.MountsR\x06mounts\x12(\n" +
-	"\x05rules\x18P \x01(\v2\x12.millrace.v1.RulesR\x05rules\"\xfb\x04\n" +
+	"\x05rules\x18P \x01(\v2\x12.millrace.v1.RulesR\x05rules\"\xc7\x05\n" +
 	"\x10HeartbeatRequest\x12\x1b\n" +
 	"\tworker_id\x18\x01 \x01(\tR\bworkerId\x12\x1f\n" +
 	"\vstart_epoch\x18\x02 \x01(\x04R\n" +
@@ -3549,11 +3712,23 @@ const file_master_proto_rawDesc = "" +
 	"\fufs_troubles\x18\x1e \x03(\v2\x17.millrace.v1.UFSTroubleR\vufsTroubles\x12#\n" +
 	"\rrules_version\x18P \x01(\x04R\frulesVersion\x127\n" +
 	"\bsecurity\x18Z \x01(\v2\x1b.millrace.v1.MemberSecurityR\bsecurity\x121\n" +
-	"\x06writes\x18\v \x01(\v2\x19.millrace.v1.WorkerWritesR\x06writes\"N\n" +
+	"\x06writes\x18\v \x01(\v2\x19.millrace.v1.WorkerWritesR\x06writes\x12,\n" +
+	"\x04seen\x18\f \x01(\v2\x18.millrace.v1.HistoryMarkR\x04seen\x12\x1c\n" +
+	"\tduplicate\x18\r \x01(\bR\tduplicate\"X\n" +
+	"\vHistoryMark\x12\x1d\n" +
+	"\n" +
+	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x14\n" +
+	"\x05epoch\x18\x02 \x01(\x06R\x05epoch\x12\x14\n" +
+	"\x05index\x18\x03 \x01(\x04R\x05index\"w\n" +
+	"\tWorkerRun\x12\x1b\n" +
+	"\tworker_id\x18\x01 \x01(\tR\bworkerId\x12\x1f\n" +
+	"\vstart_epoch\x18\x02 \x01(\x04R\n" +
+	"startEpoch\x12,\n" +
+	"\x04seen\x18\x03 \x01(\v2\x18.millrace.v1.HistoryMarkR\x04seen\"N\n" +
 	"\tBlockHeat\x12\x17\n" +
 	"\afile_id\x18\x01 \x01(\fR\x06fileId\x12\x14\n" +
 	"\x05index\x18\x02 \x01(\rR\x05index\x12\x12\n" +
-	"\x04rate\x18\x03 \x01(\x03R\x04rate\"\xcc\x02\n" +
+	"\x04rate\x18\x03 \x01(\x03R\x04rate\"\xa1\x03\n" +
 	"\x0eHeartbeatReply\x12\x1e\n" +
 	"\n" +
 	"registered\x18\x01 \x01(\bR\n" +
@@ -3564,7 +3739,9 @@ const file_master_proto_rawDesc = "" +
 	"\n" +
 	"cluster_id\x18\x05 \x01(\tR\tclusterId\x12\x1b\n" +
 	"\tmaster_id\x18\x06 \x01(\tR\bmasterId\x124\n" +
-	"\amasters\x18\a \x03(\v2\x1a.millrace.v1.MasterAddressR\amasters\x12(\n" +
+	"\amasters\x18\a \x03(\v2\x1a.millrace.v1.MasterAddressR\amasters\x12%\n" +
+	"\x0echecks_history\x18\b \x01(\bR\rchecksHistory\x12,\n" +
+	"\x04mark\x18\t \x01(\v2\x18.millrace.v1.HistoryMarkR\x04mark\x12(\n" +
 	"\x05rules\x18P \x01(\v2\x12.millrace.v1.RulesR\x05rules\"3\n" +
 	"\rMasterAddress\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
@@ -3618,7 +3795,7 @@ func file_master_proto_rawDescGZIP() []byte {
 	return file_master_proto_rawDescData
 }
 
-var file_master_proto_msgTypes = make([]protoimpl.MessageInfo, 51)
+var file_master_proto_msgTypes = make([]protoimpl.MessageInfo, 53)
 var file_master_proto_goTypes = []any{
 	(*AuthorizeTicketRequest)(nil), // 0: millrace.v1.AuthorizeTicketRequest
 	(*AuthorizeTicketReply)(nil),   // 1: millrace.v1.AuthorizeTicketReply
@@ -3663,126 +3840,131 @@ var file_master_proto_goTypes = []any{
 	(*RegisterRequest)(nil),        // 40: millrace.v1.RegisterRequest
 	(*RegisterReply)(nil),          // 41: millrace.v1.RegisterReply
 	(*HeartbeatRequest)(nil),       // 42: millrace.v1.HeartbeatRequest
-	(*BlockHeat)(nil),              // 43: millrace.v1.BlockHeat
-	(*HeartbeatReply)(nil),         // 44: millrace.v1.HeartbeatReply
-	(*MasterAddress)(nil),          // 45: millrace.v1.MasterAddress
-	(*ReportBlocksRequest)(nil),    // 46: millrace.v1.ReportBlocksRequest
-	(*ReportBlocksReply)(nil),      // 47: millrace.v1.ReportBlocksReply
-	nil,                            // 48: millrace.v1.AddUFSRequest.OptionsEntry
-	nil,                            // 49: millrace.v1.SetUFSRequest.OptionsEntry
-	nil,                            // 50: millrace.v1.StatusReply.WorkerCountersEntry
-	(*Entry)(nil),                  // 51: millrace.v1.Entry
-	(*ClientParts)(nil),            // 52: millrace.v1.ClientParts
-	(*UFSMount)(nil),               // 53: millrace.v1.UFSMount
-	(*Mounts)(nil),                 // 54: millrace.v1.Mounts
-	(*UFSTrouble)(nil),             // 55: millrace.v1.UFSTrouble
-	(*WorkerInfo)(nil),             // 56: millrace.v1.WorkerInfo
-	(*Counters)(nil),               // 57: millrace.v1.Counters
-	(*RuleStatus)(nil),             // 58: millrace.v1.RuleStatus
-	(*MemberSecurity)(nil),         // 59: millrace.v1.MemberSecurity
-	(*NativeHealth)(nil),           // 60: millrace.v1.NativeHealth
-	(*Placement)(nil),              // 61: millrace.v1.Placement
-	(*Build)(nil),                  // 62: millrace.v1.Build
-	(*WorkerAddresses)(nil),        // 63: millrace.v1.WorkerAddresses
-	(*Rules)(nil),                  // 64: millrace.v1.Rules
-	(*Tier)(nil),                   // 65: millrace.v1.Tier
-	(*WorkerWrites)(nil),           // 66: millrace.v1.WorkerWrites
+	(*HistoryMark)(nil),            // 43: millrace.v1.HistoryMark
+	(*WorkerRun)(nil),              // 44: millrace.v1.WorkerRun
+	(*BlockHeat)(nil),              // 45: millrace.v1.BlockHeat
+	(*HeartbeatReply)(nil),         // 46: millrace.v1.HeartbeatReply
+	(*MasterAddress)(nil),          // 47: millrace.v1.MasterAddress
+	(*ReportBlocksRequest)(nil),    // 48: millrace.v1.ReportBlocksRequest
+	(*ReportBlocksReply)(nil),      // 49: millrace.v1.ReportBlocksReply
+	nil,                            // 50: millrace.v1.AddUFSRequest.OptionsEntry
+	nil,                            // 51: millrace.v1.SetUFSRequest.OptionsEntry
+	nil,                            // 52: millrace.v1.StatusReply.WorkerCountersEntry
+	(*Entry)(nil),                  // 53: millrace.v1.Entry
+	(*ClientParts)(nil),            // 54: millrace.v1.ClientParts
+	(*UFSMount)(nil),               // 55: millrace.v1.UFSMount
+	(*Mounts)(nil),                 // 56: millrace.v1.Mounts
+	(*UFSTrouble)(nil),             // 57: millrace.v1.UFSTrouble
+	(*WorkerInfo)(nil),             // 58: millrace.v1.WorkerInfo
+	(*Counters)(nil),               // 59: millrace.v1.Counters
+	(*RuleStatus)(nil),             // 60: millrace.v1.RuleStatus
+	(*MemberSecurity)(nil),         // 61: millrace.v1.MemberSecurity
+	(*NativeHealth)(nil),           // 62: millrace.v1.NativeHealth
+	(*Placement)(nil),              // 63: millrace.v1.Placement
+	(*Build)(nil),                  // 64: millrace.v1.Build
+	(*WorkerAddresses)(nil),        // 65: millrace.v1.WorkerAddresses
+	(*Rules)(nil),                  // 66: millrace.v1.Rules
+	(*Tier)(nil),                   // 67: millrace.v1.Tier
+	(*WorkerWrites)(nil),           // 68: millrace.v1.WorkerWrites
 }
 var file_master_proto_depIdxs = []int32{
-	51, // 0: millrace.v1.StatReply.entry:type_name -> millrace.v1.Entry
-	52, // 1: millrace.v1.StatReply.parts:type_name -> millrace.v1.ClientParts
+	53, // 0: millrace.v1.StatReply.entry:type_name -> millrace.v1.Entry
+	54, // 1: millrace.v1.StatReply.parts:type_name -> millrace.v1.ClientParts
 	7,  // 2: millrace.v1.ListRequest.part:type_name -> millrace.v1.ListPart
-	51, // 3: millrace.v1.ListReply.entries:type_name -> millrace.v1.Entry
+	53, // 3: millrace.v1.ListReply.entries:type_name -> millrace.v1.Entry
 	9,  // 4: millrace.v1.ListReply.left_out:type_name -> millrace.v1.LeftOut
-	51, // 5: millrace.v1.LocateReply.entry:type_name -> millrace.v1.Entry
+	53, // 5: millrace.v1.LocateReply.entry:type_name -> millrace.v1.Entry
 	11, // 6: millrace.v1.LocateReply.blocks:type_name -> millrace.v1.BlockLocation
 	9,  // 7: millrace.v1.UsageReply.left_out:type_name -> millrace.v1.LeftOut
-	48, // 8: millrace.v1.AddUFSRequest.options:type_name -> millrace.v1.AddUFSRequest.OptionsEntry
-	53, // 9: millrace.v1.AddUFSReply.mount:type_name -> millrace.v1.UFSMount
-	54, // 10: millrace.v1.ListUFSReply.mounts:type_name -> millrace.v1.Mounts
-	49, // 11: millrace.v1.SetUFSRequest.options:type_name -> millrace.v1.SetUFSRequest.OptionsEntry
-	53, // 12: millrace.v1.SetUFSReply.mount:type_name -> millrace.v1.UFSMount
-	55, // 13: millrace.v1.CheckUFSReply.troubles:type_name -> millrace.v1.UFSTrouble
+	50, // 8: millrace.v1.AddUFSRequest.options:type_name -> millrace.v1.AddUFSRequest.OptionsEntry
+	55, // 9: millrace.v1.AddUFSReply.mount:type_name -> millrace.v1.UFSMount
+	56, // 10: millrace.v1.ListUFSReply.mounts:type_name -> millrace.v1.Mounts
+	51, // 11: millrace.v1.SetUFSRequest.options:type_name -> millrace.v1.SetUFSRequest.OptionsEntry
+	55, // 12: millrace.v1.SetUFSReply.mount:type_name -> millrace.v1.UFSMount
+	57, // 13: millrace.v1.CheckUFSReply.troubles:type_name -> millrace.v1.UFSTrouble
 	28, // 14: millrace.v1.StatusReply.masters:type_name -> millrace.v1.MasterInfo
-	56, // 15: millrace.v1.StatusReply.workers:type_name -> millrace.v1.WorkerInfo
-	54, // 16: millrace.v1.StatusReply.mounts:type_name -> millrace.v1.Mounts
-	57, // 17: millrace.v1.StatusReply.counters:type_name -> millrace.v1.Counters
+	58, // 15: millrace.v1.StatusReply.workers:type_name -> millrace.v1.WorkerInfo
+	56, // 16: millrace.v1.StatusReply.mounts:type_name -> millrace.v1.Mounts
+	59, // 17: millrace.v1.StatusReply.counters:type_name -> millrace.v1.Counters
 	30, // 18: millrace.v1.StatusReply.builds:type_name -> millrace.v1.BuildCount
 	31, // 19: millrace.v1.StatusReply.features:type_name -> millrace.v1.UsedFeature
 	32, // 20: millrace.v1.StatusReply.left_out:type_name -> millrace.v1.MountLeftOut
-	55, // 21: millrace.v1.StatusReply.ufs_troubles:type_name -> millrace.v1.UFSTrouble
+	57, // 21: millrace.v1.StatusReply.ufs_troubles:type_name -> millrace.v1.UFSTrouble
 	38, // 22: millrace.v1.StatusReply.gateways:type_name -> millrace.v1.Gateway
-	58, // 23: millrace.v1.StatusReply.rules:type_name -> millrace.v1.RuleStatus
-	59, // 24: millrace.v1.StatusReply.security:type_name -> millrace.v1.MemberSecurity
-	50, // 25: millrace.v1.StatusReply.worker_counters:type_name -> millrace.v1.StatusReply.WorkerCountersEntry
-	60, // 26: millrace.v1.StatusReply.native:type_name -> millrace.v1.NativeHealth
+	60, // 23: millrace.v1.StatusReply.rules:type_name -> millrace.v1.RuleStatus
+	61, // 24: millrace.v1.StatusReply.security:type_name -> millrace.v1.MemberSecurity
+	52, // 25: millrace.v1.StatusReply.worker_counters:type_name -> millrace.v1.StatusReply.WorkerCountersEntry
+	62, // 26: millrace.v1.StatusReply.native:type_name -> millrace.v1.NativeHealth
 	9,  // 27: millrace.v1.MountLeftOut.names:type_name -> millrace.v1.LeftOut
-	61, // 28: millrace.v1.Membership.placement:type_name -> millrace.v1.Placement
-	56, // 29: millrace.v1.Membership.workers:type_name -> millrace.v1.WorkerInfo
+	63, // 28: millrace.v1.Membership.placement:type_name -> millrace.v1.Placement
+	58, // 29: millrace.v1.Membership.workers:type_name -> millrace.v1.WorkerInfo
 	35, // 30: millrace.v1.Membership.hot:type_name -> millrace.v1.HotBlock
-	57, // 31: millrace.v1.ReportClientRequest.counters:type_name -> millrace.v1.Counters
-	62, // 32: millrace.v1.ReportClientRequest.build:type_name -> millrace.v1.Build
+	59, // 31: millrace.v1.ReportClientRequest.counters:type_name -> millrace.v1.Counters
+	64, // 32: millrace.v1.ReportClientRequest.build:type_name -> millrace.v1.Build
 	38, // 33: millrace.v1.ReportClientRequest.gateway:type_name -> millrace.v1.Gateway
 	37, // 34: millrace.v1.ReportClientRequest.mount:type_name -> millrace.v1.MountPlace
-	63, // 35: millrace.v1.RegisterRequest.addresses:type_name -> millrace.v1.WorkerAddresses
-	62, // 36: millrace.v1.RegisterRequest.build:type_name -> millrace.v1.Build
-	61, // 37: millrace.v1.RegisterReply.placement:type_name -> millrace.v1.Placement
-	54, // 38: millrace.v1.RegisterReply.mounts:type_name -> millrace.v1.Mounts
-	64, // 39: millrace.v1.RegisterReply.rules:type_name -> millrace.v1.Rules
-	63, // 40: millrace.v1.HeartbeatRequest.addresses:type_name -> millrace.v1.WorkerAddresses
-	65, // 41: millrace.v1.HeartbeatRequest.tiers:type_name -> millrace.v1.Tier
-	57, // 42: millrace.v1.HeartbeatRequest.counters:type_name -> millrace.v1.Counters
-	43, // 43: millrace.v1.HeartbeatRequest.hottest:type_name -> millrace.v1.BlockHeat
-	62, // 44: millrace.v1.HeartbeatRequest.build:type_name -> millrace.v1.Build
-	55, // 45: millrace.v1.HeartbeatRequest.ufs_troubles:type_name -> millrace.v1.UFSTrouble
-	59, // 46: millrace.v1.HeartbeatRequest.security:type_name -> millrace.v1.MemberSecurity
-	66, // 47: millrace.v1.HeartbeatRequest.writes:type_name -> millrace.v1.WorkerWrites
-	54, // 48: millrace.v1.HeartbeatReply.mounts:type_name -> millrace.v1.Mounts
-	61, // 49: millrace.v1.HeartbeatReply.placement:type_name -> millrace.v1.Placement
-	45, // 50: millrace.v1.HeartbeatReply.masters:type_name -> millrace.v1.MasterAddress
-	64, // 51: millrace.v1.HeartbeatReply.rules:type_name -> millrace.v1.Rules
-	57, // 52: millrace.v1.StatusReply.WorkerCountersEntry.value:type_name -> millrace.v1.Counters
-	4,  // 53: millrace.v1.NamespaceService.Stat:input_type -> millrace.v1.StatRequest
-	6,  // 54: millrace.v1.NamespaceService.List:input_type -> millrace.v1.ListRequest
-	10, // 55: millrace.v1.NamespaceService.Locate:input_type -> millrace.v1.LocateRequest
-	13, // 56: millrace.v1.NamespaceService.Usage:input_type -> millrace.v1.UsageRequest
-	15, // 57: millrace.v1.NamespaceService.Free:input_type -> millrace.v1.FreeRequest
-	2,  // 58: millrace.v1.NamespaceService.Expire:input_type -> millrace.v1.ExpireRequest
-	0,  // 59: millrace.v1.NamespaceService.AuthorizeTicket:input_type -> millrace.v1.AuthorizeTicketRequest
-	17, // 60: millrace.v1.UFSService.AddUFS:input_type -> millrace.v1.AddUFSRequest
-	19, // 61: millrace.v1.UFSService.ListUFS:input_type -> millrace.v1.ListUFSRequest
-	21, // 62: millrace.v1.UFSService.RemoveUFS:input_type -> millrace.v1.RemoveUFSRequest
-	23, // 63: millrace.v1.UFSService.SetUFS:input_type -> millrace.v1.SetUFSRequest
-	27, // 64: millrace.v1.ClusterService.Status:input_type -> millrace.v1.StatusRequest
-	33, // 65: millrace.v1.ClusterService.Watch:input_type -> millrace.v1.WatchRequest
-	25, // 66: millrace.v1.ClusterService.CheckUFS:input_type -> millrace.v1.CheckUFSRequest
-	36, // 67: millrace.v1.ClusterService.ReportClient:input_type -> millrace.v1.ReportClientRequest
-	40, // 68: millrace.v1.WorkerRegistryService.Register:input_type -> millrace.v1.RegisterRequest
-	42, // 69: millrace.v1.WorkerRegistryService.Heartbeat:input_type -> millrace.v1.HeartbeatRequest
-	46, // 70: millrace.v1.WorkerRegistryService.ReportBlocks:input_type -> millrace.v1.ReportBlocksRequest
-	5,  // 71: millrace.v1.NamespaceService.Stat:output_type -> millrace.v1.StatReply
-	8,  // 72: millrace.v1.NamespaceService.List:output_type -> millrace.v1.ListReply
-	12, // 73: millrace.v1.NamespaceService.Locate:output_type -> millrace.v1.LocateReply
-	14, // 74: millrace.v1.NamespaceService.Usage:output_type -> millrace.v1.UsageReply
-	16, // 75: millrace.v1.NamespaceService.Free:output_type -> millrace.v1.FreeReply
-	3,  // 76: millrace.v1.NamespaceService.Expire:output_type -> millrace.v1.ExpireReply
-	1,  // 77: millrace.v1.NamespaceService.AuthorizeTicket:output_type -> millrace.v1.AuthorizeTicketReply
-	18, // 78: millrace.v1.UFSService.AddUFS:output_type -> millrace.v1.AddUFSReply
-	20, // 79: millrace.v1.UFSService.ListUFS:output_type -> millrace.v1.ListUFSReply
-	22, // 80: millrace.v1.UFSService.RemoveUFS:output_type -> millrace.v1.RemoveUFSReply
-	24, // 81: millrace.v1.UFSService.SetUFS:output_type -> millrace.v1.SetUFSReply
-	29, // 82: millrace.v1.ClusterService.Status:output_type -> millrace.v1.StatusReply
-	34, // 83: millrace.v1.ClusterService.Watch:output_type -> millrace.v1.Membership
-	26, // 84: millrace.v1.ClusterService.CheckUFS:output_type -> millrace.v1.CheckUFSReply
-	39, // 85: millrace.v1.ClusterService.ReportClient:output_type -> millrace.v1.ReportClientReply
-	41, // 86: millrace.v1.WorkerRegistryService.Register:output_type -> millrace.v1.RegisterReply
-	44, // 87: millrace.v1.WorkerRegistryService.Heartbeat:output_type -> millrace.v1.HeartbeatReply
-	47, // 88: millrace.v1.WorkerRegistryService.ReportBlocks:output_type -> millrace.v1.ReportBlocksReply
-	71, // [71:89] is the sub-list for method output_type
-	53, // [53:71] is the sub-list for method input_type
-	53, // [53:53] is the sub-list for extension type_name
-	53, // [53:53] is the sub-list for extension extendee
-	0,  // [0:53] is the sub-list for field type_name
+	65, // 35: millrace.v1.RegisterRequest.addresses:type_name -> millrace.v1.WorkerAddresses
+	64, // 36: millrace.v1.RegisterRequest.build:type_name -> millrace.v1.Build
+	63, // 37: millrace.v1.RegisterReply.placement:type_name -> millrace.v1.Placement
+	56, // 38: millrace.v1.RegisterReply.mounts:type_name -> millrace.v1.Mounts
+	66, // 39: millrace.v1.RegisterReply.rules:type_name -> millrace.v1.Rules
+	65, // 40: millrace.v1.HeartbeatRequest.addresses:type_name -> millrace.v1.WorkerAddresses
+	67, // 41: millrace.v1.HeartbeatRequest.tiers:type_name -> millrace.v1.Tier
+	59, // 42: millrace.v1.HeartbeatRequest.counters:type_name -> millrace.v1.Counters
+	45, // 43: millrace.v1.HeartbeatRequest.hottest:type_name -> millrace.v1.BlockHeat
+	64, // 44: millrace.v1.HeartbeatRequest.build:type_name -> millrace.v1.Build
+	57, // 45: millrace.v1.HeartbeatRequest.ufs_troubles:type_name -> millrace.v1.UFSTrouble
+	61, // 46: millrace.v1.HeartbeatRequest.security:type_name -> millrace.v1.MemberSecurity
+	68, // 47: millrace.v1.HeartbeatRequest.writes:type_name -> millrace.v1.WorkerWrites
+	43, // 48: millrace.v1.HeartbeatRequest.seen:type_name -> millrace.v1.HistoryMark
+	43, // 49: millrace.v1.WorkerRun.seen:type_name -> millrace.v1.HistoryMark
+	56, // 50: millrace.v1.HeartbeatReply.mounts:type_name -> millrace.v1.Mounts
+	63, // 51: millrace.v1.HeartbeatReply.placement:type_name -> millrace.v1.Placement
+	47, // 52: millrace.v1.HeartbeatReply.masters:type_name -> millrace.v1.MasterAddress
+	43, // 53: millrace.v1.HeartbeatReply.mark:type_name -> millrace.v1.HistoryMark
+	66, // 54: millrace.v1.HeartbeatReply.rules:type_name -> millrace.v1.Rules
+	59, // 55: millrace.v1.StatusReply.WorkerCountersEntry.value:type_name -> millrace.v1.Counters
+	4,  // 56: millrace.v1.NamespaceService.Stat:input_type -> millrace.v1.StatRequest
+	6,  // 57: millrace.v1.NamespaceService.List:input_type -> millrace.v1.ListRequest
+	10, // 58: millrace.v1.NamespaceService.Locate:input_type -> millrace.v1.LocateRequest
+	13, // 59: millrace.v1.NamespaceService.Usage:input_type -> millrace.v1.UsageRequest
+	15, // 60: millrace.v1.NamespaceService.Free:input_type -> millrace.v1.FreeRequest
+	2,  // 61: millrace.v1.NamespaceService.Expire:input_type -> millrace.v1.ExpireRequest
+	0,  // 62: millrace.v1.NamespaceService.AuthorizeTicket:input_type -> millrace.v1.AuthorizeTicketRequest
+	17, // 63: millrace.v1.UFSService.AddUFS:input_type -> millrace.v1.AddUFSRequest
+	19, // 64: millrace.v1.UFSService.ListUFS:input_type -> millrace.v1.ListUFSRequest
+	21, // 65: millrace.v1.UFSService.RemoveUFS:input_type -> millrace.v1.RemoveUFSRequest
+	23, // 66: millrace.v1.UFSService.SetUFS:input_type -> millrace.v1.SetUFSRequest
+	27, // 67: millrace.v1.ClusterService.Status:input_type -> millrace.v1.StatusRequest
+	33, // 68: millrace.v1.ClusterService.Watch:input_type -> millrace.v1.WatchRequest
+	25, // 69: millrace.v1.ClusterService.CheckUFS:input_type -> millrace.v1.CheckUFSRequest
+	36, // 70: millrace.v1.ClusterService.ReportClient:input_type -> millrace.v1.ReportClientRequest
+	40, // 71: millrace.v1.WorkerRegistryService.Register:input_type -> millrace.v1.RegisterRequest
+	42, // 72: millrace.v1.WorkerRegistryService.Heartbeat:input_type -> millrace.v1.HeartbeatRequest
+	48, // 73: millrace.v1.WorkerRegistryService.ReportBlocks:input_type -> millrace.v1.ReportBlocksRequest
+	5,  // 74: millrace.v1.NamespaceService.Stat:output_type -> millrace.v1.StatReply
+	8,  // 75: millrace.v1.NamespaceService.List:output_type -> millrace.v1.ListReply
+	12, // 76: millrace.v1.NamespaceService.Locate:output_type -> millrace.v1.LocateReply
+	14, // 77: millrace.v1.NamespaceService.Usage:output_type -> millrace.v1.UsageReply
+	16, // 78: millrace.v1.NamespaceService.Free:output_type -> millrace.v1.FreeReply
+	3,  // 79: millrace.v1.NamespaceService.Expire:output_type -> millrace.v1.ExpireReply
+	1,  // 80: millrace.v1.NamespaceService.AuthorizeTicket:output_type -> millrace.v1.AuthorizeTicketReply
+	18, // 81: millrace.v1.UFSService.AddUFS:output_type -> millrace.v1.AddUFSReply
+	20, // 82: millrace.v1.UFSService.ListUFS:output_type -> millrace.v1.ListUFSReply
+	22, // 83: millrace.v1.UFSService.RemoveUFS:output_type -> millrace.v1.RemoveUFSReply
+	24, // 84: millrace.v1.UFSService.SetUFS:output_type -> millrace.v1.SetUFSReply
+	29, // 85: millrace.v1.ClusterService.Status:output_type -> millrace.v1.StatusReply
+	34, // 86: millrace.v1.ClusterService.Watch:output_type -> millrace.v1.Membership
+	26, // 87: millrace.v1.ClusterService.CheckUFS:output_type -> millrace.v1.CheckUFSReply
+	39, // 88: millrace.v1.ClusterService.ReportClient:output_type -> millrace.v1.ReportClientReply
+	41, // 89: millrace.v1.WorkerRegistryService.Register:output_type -> millrace.v1.RegisterReply
+	46, // 90: millrace.v1.WorkerRegistryService.Heartbeat:output_type -> millrace.v1.HeartbeatReply
+	49, // 91: millrace.v1.WorkerRegistryService.ReportBlocks:output_type -> millrace.v1.ReportBlocksReply
+	74, // [74:92] is the sub-list for method output_type
+	56, // [56:74] is the sub-list for method input_type
+	56, // [56:56] is the sub-list for extension type_name
+	56, // [56:56] is the sub-list for extension extendee
+	0,  // [0:56] is the sub-list for field type_name
 }
 
 func init() { file_master_proto_init() }
@@ -3800,7 +3982,7 @@ func file_master_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_master_proto_rawDesc), len(file_master_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   51,
+			NumMessages:   53,
 			NumExtensions: 0,
 			NumServices:   4,
 		},

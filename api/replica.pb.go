@@ -779,6 +779,7 @@ func (x *CheckReplicaReply) GetDamage() string {
 type ListReplicasRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Worker        string                 `protobuf:"bytes,1,opt,name=worker,proto3" json:"worker,omitempty"`
+	WithLengths   bool                   `protobuf:"varint,2,opt,name=with_lengths,json=withLengths,proto3" json:"with_lengths,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -820,9 +821,17 @@ func (x *ListReplicasRequest) GetWorker() string {
 	return ""
 }
 
+func (x *ListReplicasRequest) GetWithLengths() bool {
+	if x != nil {
+		return x.WithLengths
+	}
+	return false
+}
+
 type ListReplicasReply struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Replicas      []uint64               `protobuf:"varint,1,rep,packed,name=replicas,proto3" json:"replicas,omitempty"` // ascending, also from one reply to the next
+	Lengths       []int64                `protobuf:"varint,2,rep,packed,name=lengths,proto3" json:"lengths,omitempty"`   // of their files, if they were asked for; an older worker has none
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -860,6 +869,13 @@ func (*ListReplicasReply) Descriptor() ([]byte, []int) {
 func (x *ListReplicasReply) GetReplicas() []uint64 {
 	if x != nil {
 		return x.Replicas
+	}
+	return nil
+}
+
+func (x *ListReplicasReply) GetLengths() []int64 {
+	if x != nil {
+		return x.Lengths
 	}
 	return nil
 }
@@ -1251,11 +1267,13 @@ const file_replica_proto_rawDesc = "" +
 	"\areplica\x18\x03 \x01(\x04R\areplica\x12\x16\n" +
 	"\x06length\x18\x04 \x01(\x03R\x06length\"+\n" +
 	"\x11CheckReplicaReply\x12\x16\n" +
-	"\x06damage\x18\x01 \x01(\tR\x06damage\"-\n" +
+	"\x06damage\x18\x01 \x01(\tR\x06damage\"P\n" +
 	"\x13ListReplicasRequest\x12\x16\n" +
-	"\x06worker\x18\x01 \x01(\tR\x06worker\"/\n" +
+	"\x06worker\x18\x01 \x01(\tR\x06worker\x12!\n" +
+	"\fwith_lengths\x18\x02 \x01(\bR\vwithLengths\"I\n" +
 	"\x11ListReplicasReply\x12\x1a\n" +
-	"\breplicas\x18\x01 \x03(\x04R\breplicas\"\xa6\x01\n" +
+	"\breplicas\x18\x01 \x03(\x04R\breplicas\x12\x18\n" +
+	"\alengths\x18\x02 \x03(\x03R\alengths\"\xa6\x01\n" +
 	"\x0eCompactRequest\x12\x16\n" +
 	"\x06worker\x18\x01 \x01(\tR\x06worker\x12\x16\n" +
 	"\x06volume\x18\x02 \x01(\x04R\x06volume\x12.\n" +

@@ -13,6 +13,7 @@
 //	blockmap               where blocks are cached
 //	internal/builds        which program each member runs
 //	internal/features      when something that older builds lack may be used
+//	internal/history       whether the masters have started from an old image
 //	internal/group         bootstrapping, adding and removing masters
 //	namespace, edit        reading and changing names, with the metadata cache
 //	internal/dirtimes      times of directories in object stores

@@ -20,6 +20,7 @@ import (
 	"millrace/cachemaster/internal/dirtimes"
 	"millrace/cachemaster/internal/features"
 	"millrace/cachemaster/internal/group"
+	"millrace/cachemaster/internal/history"
 	"millrace/cachemaster/internal/invalidation"
 	"millrace/cachemaster/internal/members"
 	"millrace/cachemaster/internal/metrics"
@@ -57,6 +58,7 @@ type parts struct {
 	announcements *members.Announcements
 	builds        *builds.Last
 	features      *features.Gate
+	history       *history.Guard
 	peers         *group.Peers
 	group         *group.Service
 
@@ -92,7 +94,10 @@ func (m *Master) wireCluster() {
 	if address == "" {
 		address = deps.GRPC.Addr().String()
 	}
-	m.raft = replica.New(replica.Deps{Node: m.node, Store: m.store, GRPC: address, HTTP: deps.HTTPAddr, Clock: m.clock, Log: m.log})
+	m.raft = replica.New(replica.Deps{
+		Node: m.node, Store: m.store, GRPC: address, HTTP: deps.HTTPAddr, Clock: m.clock, Log: m.log,
+		Veto: func(ctx context.Context) error { return m.history.Veto(ctx) }, // which is made later
+	})
 
 	m.blocks = blockmap.New(m.clock.Now)
 	m.members = members.NewTable(members.Config{
@@ -106,6 +111,7 @@ func (m *Master) wireCluster() {
 	m.features = features.New(features.Deps{
 		Raft: m.raft, Node: m.node, Members: m.members, Announcements: m.announcements, Builds: m.builds, Version: deps.Version, Log: m.log,
 	})
+	m.history = history.New(history.Deps{Raft: m.raft, UseIfKnown: m.features.UseIfKnown, Now: m.clock.Now, Log: m.log})
 
 	var voters []raft.Server
 	for _, v := range cfg.Voters {
@@ -115,6 +121,7 @@ func (m *Master) wireCluster() {
 	m.group = group.New(group.Deps{
 		Raft: m.raft, Node: m.node, Peers: m.peers, Members: m.members, Announcements: m.announcements, Builds: m.builds, Features: m.features,
 		Voters: voters, Seeds: deps.Masters, DataDir: deps.DataDir, Version: deps.Version, Security: deps.Security, Clock: m.clock, Log: m.log,
+		OwnEvidence: m.history.Evidence,
 		// These parts are made later.
 		OwnHealth:       func() *api.NativeHealth { return m.native.Health() },
 		OwnErrors:       func() []*api.UFSTrouble { return m.mounts.OwnErrors() },
@@ -158,6 +165,7 @@ func (m *Master) wireServices() {
 		Raft: m.raft, Store: m.store, Members: m.members, Workers: m.workers, UseFeature: m.features.Use, CheckFeature: m.features.Check,
 		Stored: m.editor.Stored, Invalidations: m.invalidations, BackupKeep: cfg.BackupKeep.Std(), Clock: m.clock, Log: m.log,
 		Namespace: m.ns, Stores: m.stores, DirTime: m.dirTimes.ModTime, UseIfKnown: m.features.UseIfKnown, Modes: m.modes, Secure: m.deps.Security.On,
+		History: m.history,
 		Uncover: func(ctx context.Context, mount fsm.Mount) error { return m.mounts.Uncover(ctx, mount) }, // which is made later
 	})
 	m.snapshots = snapshots.New(snapshots.Deps{
@@ -167,6 +175,7 @@ func (m *Master) wireServices() {
 	m.editor.UseTrees(m.native)
 	m.jobs.Writing = copyjob.Writing{
 		Editor: m.editor, Modes: m.modes, Trees: m.native, Stores: m.stores, SpoolDir: m.deps.DataDir, AwaitHolders: m.invalidations.AwaitHolders,
+		AwaitHistory: m.history.Await,
 	}
 	m.ns.UseOverlay(native.Overlay{Service: m.native})
 	m.mounts = mounts.New(mounts.Config{
@@ -194,7 +203,7 @@ func (m *Master) openMount(ctx context.Context, id uint64) (ufs.Store, func(), e
 func (m *Master) serverDeps() rpc.Deps {
 	return rpc.Deps{
 		Raft: m.raft, Store: m.store, Namespace: m.ns, Editor: m.editor, Modes: m.modes, DirTimes: m.dirTimes,
-		Members: m.members, Workers: m.workers, Blocks: m.blocks, Builds: m.builds, Features: m.features, Counters: m.counters,
+		Members: m.members, Workers: m.workers, Blocks: m.blocks, Builds: m.builds, Features: m.features, History: m.history, Counters: m.counters,
 		Group: m.group, Mounts: m.mounts, Rules: m.rules, Jobs: m.jobs, Invalidations: m.invalidations, Native: m.native, Snapshots: m.snapshots,
 		Access:         &authz.Service{Raft: m.raft, Features: m.features, Security: m.deps.Security, Now: m.clock.Now},
 		WholeFileLimit: int64(m.cfg.WholeFileLimit), Security: m.deps.Security, Now: m.clock.Now,
@@ -204,6 +213,6 @@ func (m *Master) serverDeps() rpc.Deps {
 func (m *Master) registerMetrics(reg prometheus.Registerer) error {
 	return metrics.Register(reg, metrics.Sources{
 		State: m.store.State, Leading: m.raft.Leading, Members: m.members, Blocks: m.blocks, Namespace: m.ns, Watch: m.watch, Counters: m.counters,
-		Native: m.native.Health,
+		Native: m.native.Health, OldImage: m.history.Evidence,
 	})
 }

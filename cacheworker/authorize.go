@@ -215,8 +215,8 @@ func (g *principal) writeRights(ctx context.Context) (*access.Rights, error) {
 
 // mastersOnly makes a gRPC server refuse all callers but masters. Other workers may write and
 // read replicas, and send a load task, with which they have the new version of an expired file
-// loaded at its owner.
-func mastersOnly(t security.Transport) []grpc.ServerOption {
+// loaded at its owner. While there is a refusal, nobody may use replicas or under-stores but for the cache.
+func mastersOnly(t security.Transport, refusal func() error) []grpc.ServerOption {
 	ofWorkers := []string{
 		api.WorkerService_RunLoadTask_FullMethodName, api.ReplicaService_Replicate_FullMethodName,
 		api.ReplicaService_ReadExtents_FullMethodName, api.ReplicaService_ReadRecords_FullMethodName,
@@ -228,6 +228,9 @@ func mastersOnly(t security.Transport) []grpc.ServerOption {
 		}
 		if err := t.Admit(c, security.Master); err != nil {
 			return t.Refuse(c, path.Base(method), "", err)
+		}
+		if why := refusal(); why != nil && !strings.HasPrefix(method, "/"+api.WorkerService_ServiceDesc.ServiceName+"/") {
+			return errs.Errorf(errs.Unavailable, "%s", why.Error())
 		}
 		return nil
 	}

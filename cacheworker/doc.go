@@ -15,6 +15,7 @@
 //	internal/placement   which worker owns a block
 //	internal/referral    which holder sends a page of a large file to which worker (refer.go connects it)
 //	internal/native      trees (native, write-back): drafts, commits and reads, on package replica
+//	internal/durabledir  whether the place of their segments is fit for them
 //	internal/upload      the leader's attempts to bring keys of an under-store to their state in a tree
 //	internal/sender      the window, retries and stall timeout of all uploads
 //	writes               write-through: drafts, uploads and commits

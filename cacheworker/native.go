@@ -3,13 +3,9 @@ package cacheworker
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
-	"path/filepath"
 	"slices"
 	"time"
-
-	"golang.org/x/sys/unix"
 
 	"millrace/api"
 	"millrace/cacheworker/internal/native"
@@ -19,7 +15,6 @@ import (
 	"millrace/durable/segment"
 	"millrace/internal/access"
 	"millrace/internal/errs"
-	"millrace/internal/nspath"
 	"millrace/internal/security"
 	"millrace/internal/ufskind"
 	"millrace/internal/vfs"
@@ -28,21 +23,21 @@ import (
 
 // How trees, of native under-stores and of those with write-back, get to packages native and upload.
 
-// segmentsFolder is the name of the default durable_dir, in the data directory.
-const segmentsFolder = "segments"
-
 func isNative(m *api.UFSMount) bool { return m.GetUri() == ufs.NativeURI }
 
 func hasTree(m *api.UFSMount) bool { return isNative(m) || m.GetWriteBack() }
 
-func (w *Worker) durableDir() string {
-	return cmp.Or(w.cfg.DurableDir, filepath.Join(w.deps.DataDir, segmentsFolder))
+func (w *Worker) cacheDirs() (dirs []string) {
+	for _, d := range w.tier.Status() {
+		dirs = append(dirs, d.Dir)
+	}
+	return dirs
 }
 
 func (w *Worker) newNative() *native.Service {
 	return native.New(native.Config{CallLeader: w.masters.CallLeader, Peers: w.deps.Security.To(security.Worker), Replicas: replica.Config{
 		Worker: string(w.ID()), Domain: cmp.Or(w.cfg.FailureDomain, w.deps.BootID), Stall: w.cfg.UploadStall.Std(), Log: w.log,
-		Store: segment.NewStore(vfs.OS(), filepath.Join(w.durableDir(), string(w.ID()))), CheckDisk: w.checkDurableDir,
+		Store: segment.NewStore(vfs.OS(), w.durable.Folder()), CheckDisk: w.durable.Check, CheckMounted: w.durable.CheckMounted,
 		Bound: func() bool { return slices.ContainsFunc(w.mounts.Current().GetMounts(), hasTree) },
 	}, UnderStore: w.mounts.Store, ReadCached: w.readCached, Sender: w.sender})
 }
@@ -60,42 +55,6 @@ func (w *Worker) uploadTarget(ctx context.Context, volume uint64) (upload.Target
 	}
 	store, release, err := w.mounts.Store(ctx, volume)
 	return upload.Target{Store: store, Links: ufskind.Of(w.mounts.Spec(volume).GetUri()).Links}, release, err
-}
-
-// nearest returns dir or the first directory above it that exists, without symbolic links.
-func nearest(dir string) string {
-	dir, _ = filepath.Abs(dir) // it fails without a working directory, and then "." leads nowhere
-	for {
-		if resolved, err := filepath.EvalSymlinks(dir); err == nil || dir == filepath.Dir(dir) {
-			return resolved
-		}
-		dir = filepath.Dir(dir)
-	}
-}
-
-// checkDurableDir refuses a place where files would not last, or cannot be made.
-func (w *Worker) checkDurableDir() error {
-	const op = "keep native files in"
-	dir := nearest(w.durableDir())
-	var why error
-	var disk unix.Statfs_t
-	if unix.Statfs(dir, &disk) == nil && (disk.Type == unix.TMPFS_MAGIC || uint32(disk.Type) == unix.RAMFS_MAGIC) {
-		why = errors.New("it is in memory")
-	}
-	for _, cache := range w.tier.Status() {
-		if resolved, err := filepath.EvalSymlinks(cache.Dir); err == nil && nspath.Within(dir, nearest(resolved)) {
-			why = fmt.Errorf("it is in the cache directory %s, which people delete", cache.Dir)
-		}
-	}
-	if why != nil {
-		return errs.E(errs.Unsupported, op, w.durableDir(), why).WithHint("set worker.durable_dir to a directory of its own on a disk")
-	}
-	own := nearest(filepath.Join(w.durableDir(), string(w.ID())))
-	if err := unix.Faccessat(unix.AT_FDCWD, own, unix.W_OK, unix.AT_EACCESS); err != nil {
-		return errs.E(errs.Unsupported, op, w.durableDir(), fmt.Errorf("%s cannot be written: %s", own, err.Error())).
-			WithHint("check its owner and its disk, and under systemd the unit's ReadWritePaths")
-	}
-	return nil
 }
 
 // goesToTree reports whether a request is for package native. A draft stays where it has begun,
@@ -158,10 +117,10 @@ func (w *Worker) writeToTree(ctx context.Context, rights access.Rights, to write
 
 // SegmentSpace implements api.WorkerServiceServer.
 func (s rpc) SegmentSpace(context.Context, *api.SegmentSpaceRequest) (*api.SegmentSpaceReply, error) {
-	var dir unix.Stat_t
-	if err := cmp.Or(s.w.checkDurableDir(), unix.Stat(nearest(s.w.durableDir()), &dir)); err != nil {
+	device, err := s.w.durable.Device()
+	if err := cmp.Or(s.w.durable.Check(), err); err != nil {
 		return nil, err
 	}
 	free, err := s.w.native.Node.Store.Free()
-	return &api.SegmentSpaceReply{FreeBytes: free, Disk: fmt.Sprint(s.w.deps.BootID, " ", dir.Dev)}, err
+	return &api.SegmentSpaceReply{FreeBytes: free, Disk: fmt.Sprint(s.w.deps.BootID, " ", device)}, err
 }

@@ -18,6 +18,7 @@ import (
 	"millrace/block"
 	"millrace/blockio"
 	"millrace/cacheworker/internal/admit"
+	"millrace/cacheworker/internal/durabledir"
 	"millrace/cacheworker/internal/fetch"
 	"millrace/cacheworker/internal/layout"
 	"millrace/cacheworker/internal/loader"
@@ -50,7 +51,7 @@ type Deps struct {
 	Data     net.Listener // for clients and other workers
 	Unix     net.Listener // the same for this host; may be nil
 	HTTPAddr string       // where the owner serves metrics; "" for nowhere
-	DataDir  string       // holds the identity, the mount table, the rules and the masters' addresses
+	DataDir  string       // holds the identity, the mount table, the rules, and the masters' addresses and history
 	BootID   string       // see BootID
 	Version  string       // of the program, for others to see
 	// AdvertiseHost is the host name or address by which others reach the
@@ -107,6 +108,7 @@ type Worker struct {
 	written *writeHost
 	sender  *sender.Sender
 	drafts  draftsPlace
+	durable *durabledir.Dir
 	native  *native.Service
 	uploads *upload.Service
 
@@ -172,6 +174,11 @@ func New(cfg Config, deps Deps, log *slog.Logger, reg prometheus.Registerer) (*W
 		ReportInterval: cfg.ReportInterval.Std(), ReportQueue: cfg.ReportQueue,
 	}, member{w})
 	if err != nil {
+		return nil, err
+	}
+	if w.durable, err = durabledir.Open(durabledir.Config{
+		Path: cfg.DurableDir, DataDir: deps.DataDir, Worker: string(w.ID()), CacheDirs: w.cacheDirs(), Log: log,
+	}); err != nil {
 		return nil, err
 	}
 	w.native = w.newNative()
@@ -263,11 +270,14 @@ func (w *Worker) OnBlockChange(s tier.BlockState) {
 
 // Ready returns nil when the worker serves and the cluster knows it. It is
 // errs.Invalid if the worker or a directory of its belongs to another cluster, and
-// errs.Unsupported if it lacks a feature that its cluster uses.
+// errs.Unsupported if it lacks a feature that its cluster uses. It is errs.Stale while the masters
+// run on an old image, and errs.Exists if another worker has its ID.
 func (w *Worker) Ready() error {
-	switch {
+	switch refusal := w.masters.Refusal(); {
 	case !w.isServing.Load():
 		return errs.E(errs.Unavailable, "", "", errors.New("the worker is not serving"))
+	case refusal != nil:
+		return refusal
 	case w.refusal.Load() != nil && *w.refusal.Load() != nil:
 		return *w.refusal.Load()
 	case !w.isKnown.Load():
@@ -287,7 +297,7 @@ const maxRPCConnections = 4096
 // owner's to flush, after Run. Each step takes its bounded time; a request to an
 // under-store that neither answers nor can be canceled is left behind.
 func (w *Worker) Run(ctx context.Context) error {
-	rpcs := grpc.NewServer(append(rpcconn.ServerOptions(w.deps.Security), mastersOnly(w.deps.Security)...)...) //nolint:contextcheck // each call has its own
+	rpcs := grpc.NewServer(append(rpcconn.ServerOptions(w.deps.Security), mastersOnly(w.deps.Security, w.masters.Refusal)...)...) //nolint:contextcheck // each call has its own
 	api.RegisterWorkerServiceServer(rpcs, rpc{w: w})
 	api.RegisterReplicaServiceServer(rpcs, w.native.Node)
 	api.RegisterUploadServiceServer(rpcs, w.uploads)

@@ -123,7 +123,7 @@ func troublesOf(list []*api.UFSTrouble) []UFSTrouble {
 func statusOf(r *api.StatusReply) *Status {
 	out := &Status{
 		Security:  securityOf(r.GetSecurity()),
-		ClusterID: r.GetClusterId(), Leader: r.GetLeader(), Serving: r.GetServing(),
+		ClusterID: r.GetClusterId(), Leader: r.GetLeader(), Serving: r.GetServing(), OldImage: r.GetOldImage(),
 		Masters: make([]MasterStatus, 0, len(r.GetMasters())), Workers: make([]WorkerStatus, 0, len(r.GetWorkers())),
 		UFS: mountsOf(r.GetMounts()), Counters: countersOf(r.GetCounters()),
 		Builds: make([]BuildCount, 0, len(r.GetBuilds())), Features: make([]UsedFeature, 0, len(r.GetFeatures())),
@@ -160,7 +160,7 @@ func statusOf(r *api.StatusReply) *Status {
 		ws := WorkerStatus{
 			ID: w.GetId(), Address: a.GetGrpc(), DataAddress: a.GetData(), HTTPAddress: a.GetHttp(),
 			State: w.GetState(), Tiers: make([]TierStatus, 0, len(w.GetTiers())), Version: w.GetVersion(),
-			OpenFiles: w.GetWrites().GetDrafts(), TakesWrites: w.GetWrites().GetAccepting(),
+			OpenFiles: w.GetWrites().GetDrafts(), TakesWrites: w.GetWrites().GetAccepting(), Duplicate: w.GetDuplicate(),
 		}
 		for _, t := range w.GetTiers() {
 			ws.Tiers = append(ws.Tiers, TierStatus{

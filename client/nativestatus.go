@@ -82,6 +82,8 @@ type DurableStatus struct {
 	FailureDomain string `json:"failure_domain"`
 	Replicas      int64  `json:"replicas"`
 	StoredBytes   int64  `json:"stored_bytes"`
+	// BadReplicas are missing, short or damaged, and not replaced yet.
+	BadReplicas int64 `json:"bad_replicas"`
 	// FreeBytes, Full and Error are as the worker last reported them.
 	FreeBytes int64  `json:"free_bytes"`
 	Full      bool   `json:"full"`
@@ -113,7 +115,7 @@ func (s *Status) addNative(h *api.NativeHealth) {
 	for _, w := range h.GetWorkers() {
 		if i := slices.IndexFunc(s.Workers, func(x WorkerStatus) bool { return x.ID == w.GetWorker() }); i >= 0 {
 			s.Workers[i].Durable = &DurableStatus{
-				FailureDomain: w.GetDomain(), Replicas: w.GetReplicas(), StoredBytes: w.GetBytes(),
+				FailureDomain: w.GetDomain(), Replicas: w.GetReplicas(), StoredBytes: w.GetBytes(), BadReplicas: w.GetBadReplicas(),
 				FreeBytes: w.GetFreeBytes(), Full: w.GetFull(), Error: w.GetUnfit(), Drained: w.GetDraining() && w.GetReplicas() == 0,
 			}
 		}

@@ -294,6 +294,9 @@ type Status struct {
 	// Native is nil without a native or write-back under-store, without a leader, and until a new
 	// leader has counted the copies.
 	Native *NativeStatus `json:"native,omitempty"`
+	// OldImage says how the leader knows that the masters have started from an old image of their
+	// directories. They serve nothing meanwhile. It is empty if all is well.
+	OldImage string `json:"old_image,omitempty"`
 	// WorkerCounters has each worker's part of Counters, by its ID. It is nil if an older
 	// master answered.
 	WorkerCounters map[string]Counters `json:"-"`
@@ -365,6 +368,8 @@ type WorkerStatus struct {
 	// Both are as of its last heartbeat; earlier releases report neither.
 	OpenFiles   int64 `json:"open_files"`
 	TakesWrites bool  `json:"takes_writes"`
+	// Duplicate is the address of a second process that runs with this ID, and is refused.
+	Duplicate string `json:"duplicate,omitempty"`
 	// Durable is nil where Status.Native is, and for a worker that has just joined.
 	Durable *DurableStatus `json:"durable,omitempty"`
 }

@@ -222,7 +222,14 @@ func (c *localCluster) startInProcess(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := c.waitReady(ctx, "worker", w.Ready); err != nil {
+	ready := func() error {
+		err := w.Ready()
+		if errors.Is(err, errs.Stale) { // no other master will come
+			return errs.E(errs.Invalid, "use data directory", c.plan.DataDir, errors.New(err.Error()))
+		}
+		return err
+	}
+	if err := c.waitReady(ctx, "worker", ready); err != nil {
 		return err
 	}
 	return c.bind(ctx, w.Refresh)

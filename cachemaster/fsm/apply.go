@@ -36,6 +36,8 @@ type writer interface {
 	update(change func(*bbolt.Tx) error)
 	// changeTrees returns the error of change, which has changed nothing then.
 	changeTrees(change func(*tree.Tx) error) error
+	// previous returns the index of the entry that was applied before this one.
+	previous() uint64
 }
 
 // table is one part of the state machine: its buckets, and the commands that change them. It
@@ -51,7 +53,7 @@ type table interface {
 
 // tables returns all tables. A new one is added here, and its commands to Command.
 func tables() []table {
-	return []table{clusterTable{}, mountTable{}, workerTable{}, jobTable{}, invalidationTable{}, ruleTable{}, accessTable{}, dirTimeTable{}}
+	return []table{clusterTable{}, mountTable{}, workerTable{}, jobTable{}, invalidationTable{}, ruleTable{}, accessTable{}, dirTimeTable{}, historyTable{}}
 }
 
 // change applies one command, the log entry at index. It changes nothing if its answer is an error.

@@ -57,6 +57,7 @@ type Command struct {
 	RevokeToken *RevokeToken `json:"revoke_token,omitempty"`
 
 	SetDirTimes *SetDirTimes `json:"set_dir_times,omitempty"`
+	BeginEpoch  *BeginEpoch  `json:"begin_epoch,omitempty"`
 }
 
 // Bootstrap gives the cluster its ID. Only the first one counts.

@@ -30,6 +30,8 @@ func (s *Store) Refound(generation uint64, version string) error {
 			*n = generation
 		}
 		w.put(tableRulesVersion, metaKey, generation) // also without rules: workers may have some
+		st.History = History{Since: generation}
+		w.put(tableHistory, metaKey, st.History)
 		for id := range st.Masters {
 			w.remove(tableMasters, id)
 		}

@@ -12,6 +12,7 @@ import (
 type discard struct{}
 
 func (discard) put(string, string, any)      {}
+func (discard) previous() uint64             { return 0 }
 func (discard) remove(string, string)        {}
 func (discard) update(func(*bbolt.Tx) error) {}
 

@@ -98,6 +98,7 @@ type State struct {
 	Rules     Rules               `json:"rules,omitzero"`
 	Schedules map[string]Schedule `json:"schedules,omitempty"`
 	Access    Access              `json:"access,omitzero"`
+	History   History             `json:"history,omitzero"`
 
 	// Features were used, the first one first. An older build that lacks one of
 	// them refuses the state.

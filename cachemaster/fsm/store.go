@@ -242,10 +242,14 @@ func fill(answers []any, err error) []any {
 
 // applyLog applies one entry to next; its error stops the machine.
 func applyLog(next *State, w *txWriter, l *raft.Log) (Result, error) {
-	if l.Index <= next.Index {
-		return Result{}, nil // replayed: nobody waits for its answer
+	if l.Index <= next.Index { // replayed: nobody waits for its answer
+		if isTreeOp(l) {
+			return Result{}, nil
+		}
+		return Result{}, checkReplayed(next, l.Data, l.Index)
 	}
-	next.Index, next.Term, w.index = l.Index, l.Term, l.Index
+	w.before, w.index = next.Index, l.Index
+	next.Index, next.Term = l.Index, l.Term
 	if l.Type != raft.LogCommand {
 		return Result{}, nil
 	}
@@ -255,6 +259,9 @@ func applyLog(next *State, w *txWriter, l *raft.Log) (Result, error) {
 	c, err := DecodeCommand(l.Data)
 	if err != nil {
 		return Result{}, fmt.Errorf("entry %d: %w", l.Index, err)
+	}
+	if c.BeginEpoch != nil && !next.Contains(c.BeginEpoch.After) {
+		return Result{}, errOtherHistory
 	}
 	apply := c.changes()[0] // DecodeCommand has checked that there is one
 	if c.Key == "" {
@@ -283,9 +290,12 @@ func metaOf(s *State) meta {
 type txWriter struct {
 	tx    *bbolt.Tx
 	store *Store // for the trees
-	index uint64 // of the entry that is being applied
-	err   error
+	// index is that of the entry that is being applied, and before that of the last one.
+	index, before uint64
+	err           error
 }
+
+func (w *txWriter) previous() uint64 { return w.before }
 
 func (w *txWriter) put(table, key string, v any) {
 	if w.err != nil {

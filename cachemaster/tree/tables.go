@@ -129,13 +129,16 @@ func need[M any, P message[M]](t *Tx, key string) P {
 // Counter returns the last number that was given out.
 func (t *Tx) Counter() uint64 { return number(t.get(counterKey)) }
 
+// RaiseCounter has all later numbers be above one.
+func (t *Tx) RaiseCounter(to uint64) { t.put(counterKey, encodeNumber(max(t.Counter(), to))) }
+
 // Leap raises the counter, if there are trees, and has them count as a backup that was just taken:
 // the operator may yet want to go back to another one. It ends all sessions, whose holders
 // have long had other segments and locks.
 func (t *Tx) Leap(to uint64) {
 	if n := t.Counter(); n > 0 {
 		t.save(backupKey, &api.TreeBackup{Counter: n})
-		t.put(counterKey, encodeNumber(max(n, to)))
+		t.RaiseCounter(to)
 		t.endSessionsOf(func(string) bool { return true })
 		t.suspendUploads()
 	}

@@ -1,5 +1,5 @@
 // Package upkeep is the leader's care for the copies of segments. It places new segments
-// (place.go), surveys all of them (survey.go), decides what each needs (assess.go), and has the
+// (place.go), surveys all of them (survey.go, audit.go), decides what each needs (assess.go), and has the
 // workers repair, drain, scrub and compact (work.go). Cold segments become shards (encode.go),
 // which are kept likewise (shards.go). Package tree has the segments, and package
 // replica is the workers' side. Raft and the workers are passed in, so that a simulation can run

@@ -3,14 +3,11 @@ package upkeep
 import (
 	"cmp"
 	"context"
-	"errors"
-	"io"
 	"slices"
 	"time"
 
 	"millrace/api"
 	"millrace/cachemaster/tree"
-	"millrace/internal/errs"
 	"millrace/ufs"
 )
 
@@ -28,10 +25,6 @@ const (
 	// settleFor is how long a segment stays sparse before it is compacted: its other files may be
 	// about to go too.
 	settleFor = 5 * time.Second
-
-	// maxAudits bounds the workers whose replicas one survey compares with the trees.
-	maxAudits   = 16
-	listTimeout = 5 * time.Second
 )
 
 // surveyor reads all segments now and then. One goroutine uses it.
@@ -104,11 +97,11 @@ type findings struct {
 	*view
 
 	minute        int64
-	fitDomains    int                 // in which a compaction can write
-	takingDomains int                 // that take new copies
-	tight         bool                // no segment is encoded for its age
-	cooling       bool                // one will be within a minute
-	listed        map[string][]uint64 // the replicas on the disks of the workers that are audited
+	fitDomains    int                   // in which a compaction can write
+	takingDomains int                   // that take new copies
+	tight         bool                  // no segment is encoded for its age
+	cooling       bool                  // one will be within a minute
+	listed        map[string]*inventory // the replicas on the disks of the workers that are audited
 	toCheck       map[replicaID]bool
 	sparse        map[uint64]time.Time
 	tasks         [priorities][]task
@@ -161,7 +154,7 @@ func (s *surveyor) survey(ctx context.Context, v *view) error {
 
 func newFindings(v *view) *findings {
 	f := &findings{
-		view: v, minute: time.Now().Unix() / 60, fitDomains: v.domains(member.fit), listed: make(map[string][]uint64), toCheck: make(map[replicaID]bool),
+		view: v, minute: time.Now().Unix() / 60, fitDomains: v.domains(member.fit), listed: make(map[string]*inventory), toCheck: make(map[replicaID]bool),
 		sparse: make(map[uint64]time.Time), volumes: make(map[uint64]*api.VolumeHealth), workers: make(map[string]*api.WorkerReplicas),
 	}
 	f.takingDomains = v.domains(takesCopies)
@@ -174,45 +167,6 @@ func newFindings(v *view) *findings {
 		}
 	}
 	return f
-}
-
-// list asks the workers that have started, or whose disks have changed, which replicas they have.
-// It reports whether some are left for the next survey.
-func (s *surveyor) list(ctx context.Context, f *findings) (left bool) {
-	ctx, cancel := context.WithTimeout(ctx, listTimeout)
-	defer cancel()
-	for id, m := range f.members { // in an order that differs, so that one that hangs delays no other for long
-		if !m.Up || m.disk.GetEpoch() == s.audited[id] {
-			continue
-		}
-		if len(f.listed) == maxAudits {
-			return true
-		}
-		if ids, err := s.List(ctx, m.Worker); err == nil {
-			f.listed[id] = ids
-		} else {
-			left = true
-		}
-	}
-	return left
-}
-
-// List returns the IDs of the replicas on a worker's disk, ascending.
-func (k *Keeper) List(ctx context.Context, w Worker) (ids []uint64, _ error) {
-	client, err := k.Dial(w)
-	if err != nil {
-		return nil, err
-	}
-	stream, err := client.ListReplicas(ctx, &api.ListReplicasRequest{Worker: w.ID})
-	for err == nil {
-		var reply *api.ListReplicasReply
-		reply, err = stream.Recv()
-		ids = append(ids, reply.GetReplicas()...)
-	}
-	if errors.Is(err, io.EOF) {
-		return ids, nil
-	}
-	return nil, errs.Wrap(err, "list the replicas of worker", w.ID)
 }
 
 // look notes what one segment needs.
@@ -249,9 +203,7 @@ func (s *surveyor) look(f *findings, id uint64, segment *api.TreeSegment) {
 // suspectsOf returns the replicas of a segment that can be checked now, and may be damaged or whole again.
 func (s *surveyor) suspectsOf(f *findings, id uint64, segment *api.TreeSegment) (now []replicaID) {
 	for _, r := range segment.GetReplicas() {
-		listed, audited := f.listed[r.GetWorker()]
-		_, there := slices.BinarySearch(listed, r.GetId())
-		if !s.toCheck[idOf(r)] && (!audited || there != r.GetDamaged()) {
+		if listed := f.listed[r.GetWorker()]; !s.toCheck[idOf(r)] && (listed == nil || listed.has(r) != r.GetDamaged()) {
 			continue
 		}
 		// The length of a replica that is being written is not known yet.
@@ -303,6 +255,9 @@ func (f *findings) countReplicas(s *api.TreeSegment) {
 	for _, r := range s.GetReplicas() {
 		if w := cmp.Or(f.workers[r.GetWorker()], &api.WorkerReplicas{}); s.GetLive() > 0 || r.GetLength() > 0 {
 			w.Replicas, w.Bytes, h.StoredBytes = w.GetReplicas()+1, w.GetBytes()+r.GetLength(), h.GetStoredBytes()+r.GetLength()
+			if r.GetDamaged() {
+				w.BadReplicas++
+			}
 		}
 	}
 }

@@ -128,7 +128,10 @@ func (v *volume) saveIndex(ctx context.Context) (err error) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, indexTimeout)
 	defer cancel()
-	if v.indexing.savedNs.Load() == 0 {
+	if v.AwaitHistory != nil {
+		err = v.AwaitHistory(ctx)
+	}
+	if err == nil && v.indexing.savedNs.Load() == 0 {
 		err = v.scanForIndex(ctx, m, x)
 	}
 	if err == nil {

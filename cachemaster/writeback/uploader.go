@@ -81,6 +81,8 @@ type Uploader struct {
 	Ample func() bool
 	// Index returns the attribute index of a mount, or nil. It may be nil itself.
 	Index func(fsm.Mount) *attrindex.Index
+	// AwaitHistory is history.Guard.Await. It may be nil.
+	AwaitHistory func(context.Context) error
 
 	space space
 

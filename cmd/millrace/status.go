@@ -196,7 +196,7 @@ func printBacklogs(out *printer, list []client.NativeUFS) error {
 	return t.flush()
 }
 
-// printNative shows the copies of native files, the backlogs of write-back, and what is wrong with them.
+// printNative shows the copies of native files, the backlogs of write-back, and what needs attention.
 func printNative(out *printer, st *client.Status) error {
 	native, writeBack := durableUFS(st)
 	if err := printBacklogs(out, writeBack); err != nil {
@@ -218,7 +218,7 @@ func printNative(out *printer, st *client.Status) error {
 			return err
 		}
 	}
-	faults := health.NativeFaults(st)
+	faults := health.Faults(st)
 	if len(faults) == 0 {
 		return nil
 	}

@@ -143,7 +143,7 @@ func problemsOf(st *client.Status) (list []string) {
 	for _, u := range st.UFSTroubles {
 		list = append(list, fmt.Sprintf("under-store %s does not serve %s %s: %s", u.Path, u.Role, u.Member, u.Error))
 	}
-	for _, f := range health.NativeFaults(st) {
+	for _, f := range health.Faults(st) {
 		list = append(list, f.Check+": "+f.Detail)
 	}
 	return list

@@ -57,6 +57,8 @@ type Config struct {
 	Store  *segment.Store
 	// CheckDisk refuses the place of Store if it is not fit for new replicas.
 	CheckDisk func() error
+	// CheckMounted fails while the disk of Store is away, and with it replicas that may come back. It may be nil.
+	CheckMounted func() error
 	// Bound reports whether the cluster has an under-store that is native or has write-back.
 	Bound func() bool
 	// Writing returns the volumes of which the worker has drafts. It may be nil.
@@ -216,7 +218,7 @@ func (n *Node) settle(ctx context.Context, doomed []uint64) (err error) {
 	for _, id := range doomed {
 		n.buried.Add(id, struct{}{})
 	}
-	if len(doomed) > 0 {
+	if len(doomed) > 0 && (n.CheckMounted == nil || n.CheckMounted() == nil) {
 		change.Deleted, err = n.Store.Remove(doomed...)
 	}
 	if len(change.GetSynced())+len(change.GetSeal())+len(change.GetDeleted()) == 0 {

@@ -136,7 +136,11 @@ func (n *Node) ListReplicas(r *api.ListReplicasRequest, stream api.ReplicaServic
 	}
 	ids, err := n.Store.List()
 	for page := range slices.Chunk(ids, maxListed) {
-		if err := stream.Send(&api.ListReplicasReply{Replicas: page}); err != nil {
+		reply := &api.ListReplicasReply{Replicas: page}
+		for i := 0; i < len(page) && r.GetWithLengths(); i++ {
+			reply.Lengths = append(reply.Lengths, n.Store.Length(page[i]))
+		}
+		if err := stream.Send(reply); err != nil {
 			return err
 		}
 	}

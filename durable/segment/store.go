@@ -174,6 +174,15 @@ func (s *Store) List() (ids []uint64, _ error) {
 	return ids, nil
 }
 
+// Length returns the size of a replica's file; 0 if it cannot be found out.
+func (s *Store) Length(id uint64) int64 {
+	info, err := s.fs.Stat(s.name(id))
+	if err != nil {
+		return 0
+	}
+	return info.Size()
+}
+
 // Remove deletes replicas for good, and returns those that are gone, also if it fails for others.
 // Those that are missing are no error.
 func (s *Store) Remove(ids ...uint64) (gone []uint64, failed error) {

@@ -29,6 +29,21 @@ groups:
         annotations:
           summary: 'No master leads. Changes are refused; known files can still be read.'
           description: 'More than half of the masters must run and reach each other. Run "millrace doctor".'
+      - alert: MillraceMastersFromOldImage
+        expr: max by (job, namespace) (millrace_master_old_image) > 0
+        labels:
+          severity: critical
+        annotations:
+          summary: 'The masters have started from an old image of their directories, and serve nothing.'
+          description: 'Start them on their newest directories, or accept the loss with "millrace masters recover".'
+      - alert: MillraceDuplicateWorker
+        expr: max by (job, namespace) (millrace_master_duplicate_workers) > 0
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: 'Two workers run with one ID, and one of them is refused.'
+          description: '"millrace status" has their addresses. Stop the clone, and empty its data directory.'
       - alert: MillraceNoLiveWorker
         expr: max by (job, namespace) (millrace_master_workers{state="live"}) == 0
         for: 2m

@@ -15,6 +15,12 @@ tests:
       - {series: 'millrace_master_leader{job="millrace-healthy",pod="follower"}', values: 0+0x90}
       - {series: 'millrace_master_leader{job="millrace-failing"}', values: 0+0x90}
       - {series: 'millrace_master_leader{job="millrace-failing",pod="follower"}', values: 0+0x90}
+      # MillraceMastersFromOldImage
+      - {series: 'millrace_master_old_image{job="millrace-healthy"}', values: 0+0x90}
+      - {series: 'millrace_master_old_image{job="millrace-failing"}', values: 1+0x90}
+      # MillraceDuplicateWorker
+      - {series: 'millrace_master_duplicate_workers{job="millrace-healthy"}', values: 0+0x90}
+      - {series: 'millrace_master_duplicate_workers{job="millrace-failing"}', values: 1+0x90}
       # MillraceNoLiveWorker
       - {series: 'millrace_master_workers{job="millrace-healthy",state="live"}', values: 1+0x90}
       - {series: 'millrace_master_workers{job="millrace-failing",state="live"}', values: 0+0x90}
@@ -117,6 +123,8 @@ tests:
           - {labels: '{alertname="MillraceProcessDown",job="millrace-failing"}', value: 1}
           - {labels: '{alertname="MillraceNotReady",job="millrace-failing"}', value: 1}
           - {labels: '{alertname="MillraceNoLeader",job="millrace-failing"}', value: 1}
+          - {labels: '{alertname="MillraceMastersFromOldImage",job="millrace-failing"}', value: 1}
+          - {labels: '{alertname="MillraceDuplicateWorker",job="millrace-failing"}', value: 1}
           - {labels: '{alertname="MillraceNoLiveWorker",job="millrace-failing"}', value: 1}
           - {labels: '{alertname="MillraceWorkerLost",job="millrace-failing"}', value: 1}
           - {labels: '{alertname="MillraceCacheDirectoryFailed",job="millrace-failing"}', value: 1}

@@ -81,6 +81,7 @@ func (c Cluster) Check(ctx context.Context) (Findings, *client.Status) {
 	e.checkWorkers(ctx, st.Workers)
 	e.checkRecovery(ctx, st)
 	leader := e.leaderStatus(ctx, st)
+	e.Findings = append(e.Findings, imageFaults(leader)...)
 	e.checkNative(leader)
 	e.reportLeftOut(leader.LeftOut)
 	if c.Probe {

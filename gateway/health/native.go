@@ -44,6 +44,9 @@ func NativeFaults(st *client.Status) (f Findings) {
 			f.Warn(check, "it takes no replicas: "+w.Durable.Error, "repair the disk, or set worker.durable_dir to another one and restart the worker")
 		case w.Durable.Full:
 			f.Warn(check, "it takes no replicas: its disk is full", "remove files or other data from that disk, or add a worker")
+		case w.Durable.BadReplicas > 0:
+			f.Warn(check, text.Plural(w.Durable.BadReplicas, "replica is", "replicas are")+" missing, short or damaged, as on an old image or a failing disk",
+				"they are replaced from good copies; if the worker has a newer disk, start it on that one")
 		}
 	}
 	return f

@@ -89,6 +89,8 @@ const (
 	Allocation = "allocation"
 	// Savepoints has trees keep the drafts of open files, so that they outlive their workers.
 	Savepoints = "savepoints"
+	// Epochs has each leader begin an epoch, by which workers tell the histories of masters apart.
+	Epochs = "epochs"
 )
 
 // Feature is something that all members of some kinds must know before it is
@@ -143,6 +145,7 @@ func All() []Feature {
 		{Name: Truncations, Does: "orders O_TRUNC between mounts", Workers: true},
 		{Name: Allocation, Does: "has fallocate, copy_file_range and O_TMPFILE in trees"},
 		{Name: Savepoints, Does: "lets open files outlive their workers", Workers: true},
+		{Name: Epochs, Does: "recognizes masters that start from an old image", Workers: true},
 	}
 }
 

@@ -22,6 +22,8 @@
 //   - Their machines: the power of any one is cut, and of all at once; any
 //     master and any worker comes back with an empty disk; the disk of the leader
 //     and of any worker answers EIO, or ENOSPC, to reads and writes.
+//   - Images: all masters, or a worker, start from old copies of their directories; a clone of a
+//     worker starts; a worker starts without the disk of its segments (images.go).
 //   - Native data: a bit of a replica flips. After that, and after a worker's disk was
 //     lost or has failed, no other worker's is touched until all has three copies again.
 //   - The network: the leader alone; the leader with half of the workers;
@@ -38,8 +40,8 @@
 //
 // One of each of the four groups, masters, workers, under-stores and disks, goes
 // wrong at a time, so that a majority of the masters and two workers are well, and
-// most of the time all but two processes. The power cut of all is the exception.
-// It, a lost disk and a flipped bit of a replica happen once more at the end.
+// most of the time all but two processes. The power cut of all and old masters are the exceptions.
+// They, the other images, a lost disk and a flipped bit of a replica happen once more at the end.
 //
 // # What is checked
 //

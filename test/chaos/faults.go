@@ -55,7 +55,7 @@ func (w *world) troubleMasters(ctx context.Context, rng *rand.Rand) error {
 	}}
 	faults := []fault{
 		w.killLeader, w.killLeader, w.kill(random), w.pause(leader), w.pause(random), w.restart(leader), w.restart(random),
-		w.wipeMaster,
+		w.wipeMaster, w.quietly(w.startOldMasters),
 	}
 	if w.net != nil {
 		faults = append(faults, w.isolate(leader), w.isolate(random), w.splitWorkers)
@@ -73,7 +73,7 @@ func (w *world) troubleWorkers(ctx context.Context, rng *rand.Rand) error {
 	random := choice{"a worker", func(_ context.Context, rng *rand.Rand) (*harness.Process, error) {
 		return w.cluster.Workers()[rng.IntN(workers)], nil
 	}}
-	faults := []fault{w.kill(random), w.kill(random), w.pause(random), w.restart(random), w.wipeWorker, w.flipReplica}
+	faults := []fault{w.kill(random), w.kill(random), w.pause(random), w.restart(random), w.wipeWorker, w.flipReplica, w.startOldWorker, w.quietly(w.cloneWorker)}
 	if w.net != nil {
 		faults = append(faults, w.isolate(random), w.hide)
 		if w.lossy {
@@ -81,7 +81,7 @@ func (w *world) troubleWorkers(ctx context.Context, rng *rand.Rand) error {
 		}
 	}
 	if w.images != nil {
-		faults = append(faults, w.cutPower(random))
+		faults = append(faults, w.cutPower(random), w.forgetToMount)
 	}
 	if w.traceable {
 		faults = append(faults, w.failWorkersDisk)
@@ -92,9 +92,9 @@ func (w *world) troubleWorkers(ctx context.Context, rng *rand.Rand) error {
 // threatenCopies lets each fault that can cost native data happen once more, so that short runs
 // have them too.
 func (w *world) threatenCopies(ctx context.Context, rng *rand.Rand) error {
-	faults := []fault{w.flipReplica, w.wipeWorker}
+	faults := []fault{w.flipReplica, w.wipeWorker, w.startOldMasters, w.startOldWorker, w.cloneWorker}
 	if w.images != nil {
-		faults = append(faults, w.cutAllPower)
+		faults = append(faults, w.forgetToMount, w.cutAllPower)
 	}
 	for _, f := range faults {
 		if err := w.troubleOnce(ctx, rng, f); err != nil {

@@ -234,6 +234,14 @@ func (c *Cluster) AddWorker() (*Process, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	p := c.newProcess("worker", len(c.workers), nil, map[string]int{"grpc": 7770, "data": 7771, "http": 7772})
+	if err := c.configureWorker(p); err != nil {
+		return nil, err
+	}
+	c.workers = append(c.workers, p)
+	return p, nil
+}
+
+func (c *Cluster) configureWorker(p *Process) error {
 	var b strings.Builder
 	c.common(&b)
 	if c.cfg.Hosts {
@@ -246,11 +254,7 @@ func (c *Cluster) AddWorker() (*Process, error) {
 		fmt.Fprintf(&b, tier, "memory", p.MemoryDir(), c.cfg.Memory, c.cfg.TierTOML)
 	}
 	fmt.Fprintf(&b, tier, "ssd", p.CacheDir(), c.cfg.Cache, c.cfg.TierTOML)
-	if err := c.configure(p, b.String()); err != nil {
-		return nil, err
-	}
-	c.workers = append(c.workers, p)
-	return p, nil
+	return c.configure(p, b.String())
 }
 
 // AddMount makes a FUSE mount of the whole namespace, which is not started, and

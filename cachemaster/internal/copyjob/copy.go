@@ -58,6 +58,8 @@ type Writing struct {
 	SpoolDir string
 	// AwaitHolders returns when mounts have dropped what they had cached of these names.
 	AwaitHolders func(ctx context.Context, writer string, paths, trees []string) error
+	// AwaitHistory is history.Guard.Await.
+	AwaitHistory func(context.Context) error
 }
 
 // Deps is what a copy is given.

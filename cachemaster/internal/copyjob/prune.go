@@ -158,6 +158,9 @@ func (c *Copy) findObsolete(ctx context.Context) (o obsolete, _ error) {
 // removeAll removes what is obsolete, and returns how much of it is still there.
 func (c *Copy) removeAll(ctx context.Context, to Accounts) (left Tally, _ error) {
 	for first := true; ; first = false {
+		if err := c.AwaitHistory(ctx); err != nil {
+			return left, err
+		}
 		o, err := c.findObsolete(ctx)
 		if err != nil {
 			return left, err

@@ -40,6 +40,8 @@ type Deps struct {
 	OwnErrors func() []*api.UFSTrouble
 	// OwnHealth returns this master's last survey of native under-stores, or nil.
 	OwnHealth func() *api.NativeHealth
+	// OwnEvidence is history.Guard.Evidence.
+	OwnEvidence func() string
 	// PrepareHandOver is called before this master gives up the lead.
 	PrepareHandOver func(context.Context)
 
@@ -84,7 +86,7 @@ func (s *Service) Leader(context.Context, *api.LeaderRequest) (*api.LeaderReply,
 
 // ListMasters implements api.GroupServiceServer.
 func (s *Service) ListMasters(ctx context.Context, _ *api.ListMastersRequest) (*api.ListMastersReply, error) {
-	if err := s.Raft.Confirm(ctx); err != nil {
+	if err := s.Raft.ConfirmLead(ctx); err != nil {
 		return nil, err
 	}
 	servers, _, err := s.Node.Servers()
@@ -151,7 +153,7 @@ func (s *Service) stateOf(v raft.Server) string {
 // for the majority and bring nothing.
 func (s *Service) AddMaster(ctx context.Context, r *api.AddMasterRequest) (*api.AddMasterReply, error) {
 	id := r.GetId()
-	if err := s.Raft.Confirm(ctx); err != nil {
+	if err := s.Raft.ConfirmLead(ctx); err != nil {
 		return nil, err
 	}
 	v, member, err := s.Node.Member(id)
@@ -205,7 +207,7 @@ func (s *Service) awaitCaughtUp(ctx context.Context, id string) error {
 // removed hands over, so that the next one removes it.
 func (s *Service) RemoveMaster(ctx context.Context, r *api.RemoveMasterRequest) (*api.RemoveMasterReply, error) {
 	id := r.GetId()
-	if err := s.Raft.Confirm(ctx); err != nil {
+	if err := s.Raft.ConfirmLead(ctx); err != nil {
 		return nil, err
 	}
 	servers, _, err := s.Node.Servers()
@@ -292,7 +294,7 @@ func (s *Service) away(ctx context.Context, voters []raft.Server) []string {
 // TransferLeadership implements api.GroupServiceServer.
 func (s *Service) TransferLeadership(ctx context.Context, r *api.TransferLeadershipRequest) (*api.TransferLeadershipReply, error) {
 	id := r.GetId()
-	if err := s.Raft.Confirm(ctx); err != nil {
+	if err := s.Raft.ConfirmLead(ctx); err != nil {
 		return nil, err
 	}
 	if id == s.Node.ID() {

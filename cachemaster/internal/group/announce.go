@@ -76,7 +76,7 @@ func (s *Service) announceOnce(ctx context.Context) (*api.AnnounceReply, error) 
 
 // Announce implements api.GroupServiceServer.
 func (s *Service) Announce(ctx context.Context, r *api.AnnounceRequest) (*api.AnnounceReply, error) {
-	if err := s.Raft.Confirm(ctx); err != nil {
+	if err := s.Raft.ConfirmLead(ctx); err != nil {
 		return nil, err
 	}
 	if err := checkAnnouncement(r); err != nil {
@@ -118,7 +118,7 @@ func (s *Service) Announce(ctx context.Context, r *api.AnnounceRequest) (*api.An
 	s.Builds.PutMaster(s.Node.ID(), s.build())
 	return &api.AnnounceReply{
 		Member: true, Versions: s.Versions(), Builds: s.Builds.Masters(), UfsTroubles: s.OwnErrors(), Security: s.mastersSecurity(),
-		Native: s.OwnHealth(),
+		Native: s.OwnHealth(), OldImage: s.OwnEvidence(),
 	}, nil
 }
 

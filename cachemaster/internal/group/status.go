@@ -130,3 +130,11 @@ func (s *Service) NativeHealth() *api.NativeHealth {
 		return s.told.Load().GetNative()
 	}
 }
+
+// OldImage returns how the leader knows that the masters have started from an old image; "" if it does not.
+func (s *Service) OldImage() string {
+	if s.Raft.Leading() {
+		return s.OwnEvidence()
+	}
+	return s.told.Load().GetOldImage()
+}

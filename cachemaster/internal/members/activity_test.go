@@ -15,7 +15,8 @@ func TestActivity(t *testing.T) {
 	now := time.Unix(1_000_000, 0)
 	m := NewTable(testConfig(), func() time.Time { return now }, func() *fsm.State { return &fsm.State{} }, nil)
 	worker := func(epoch uint64, served int64) error {
-		return m.hear(&api.HeartbeatRequest{WorkerId: "w", StartEpoch: epoch, Counters: &api.Counters{BytesServed: served}})
+		m.hear(&api.HeartbeatRequest{WorkerId: "w", StartEpoch: epoch, Counters: &api.Counters{BytesServed: served}})
+		return nil
 	}
 	mount := func(id string, age time.Duration, passed int64) error {
 		return m.ReportClient("host", &api.ReportClientRequest{ClientId: id, AgeMs: age.Milliseconds(), PassedBytes: passed})
@@ -48,9 +49,7 @@ func TestHitBytes(t *testing.T) {
 		"an older worker":       {&api.Counters{BytesServed: 400, UfsBytesRead: 100, PageHits: 4}, 300},
 	} {
 		m := NewTable(testConfig(), func() time.Time { return time.Unix(1_000_000, 0) }, func() *fsm.State { return &fsm.State{} }, nil)
-		if err := m.hear(&api.HeartbeatRequest{WorkerId: "w", StartEpoch: 1}); err != nil {
-			t.Fatal(err)
-		}
+		m.hear(&api.HeartbeatRequest{WorkerId: "w", StartEpoch: 1})
 		m.setCounters("w", &api.FiguresReply{Counters: tc.counters})
 		if got := m.Activity(nil).GetSteps()[activitySteps-1].GetBytesHit(); got != tc.want {
 			t.Errorf("%s: %d, want %d", name, got, tc.want)
@@ -72,9 +71,7 @@ func TestHistory(t *testing.T) {
 			reads.Observe(time.Second)
 		}
 		c := &api.Counters{BytesServed: n, BytesWritten: 2 * n, EvictedBytes: 3 * n, ReadErrors: 4 * n, ReadLatency: reads.Counts()}
-		if err := m.hear(&api.HeartbeatRequest{WorkerId: "w", StartEpoch: uint64(start.UnixMilli()), Counters: c}); err != nil {
-			t.Fatal(err)
-		}
+		m.hear(&api.HeartbeatRequest{WorkerId: "w", StartEpoch: uint64(start.UnixMilli()), Counters: c})
 	}
 	for period, want := range map[time.Duration]int64{0: 15, 5 * time.Minute: 5, time.Hour: 60, 24 * time.Hour: 1440, 1000 * time.Hour: 1440} {
 		reply := m.Activity(&api.ActivityRequest{PeriodMs: period.Milliseconds()})

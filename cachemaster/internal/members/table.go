@@ -2,7 +2,6 @@ package members
 
 import (
 	"context"
-	"errors"
 	"sync"
 	"time"
 
@@ -15,7 +14,6 @@ import (
 	"millrace/cachemaster/internal/await"
 	"millrace/cachemaster/internal/builds"
 	"millrace/cachemaster/internal/convert"
-	"millrace/internal/errs"
 )
 
 // The states of a worker. A live one that drains is reported as Draining.
@@ -73,6 +71,7 @@ type member struct {
 	build          *api.Build // nil: an older one, or none was heard of
 	security       *api.MemberSecurity
 	state          string // as watchers were told
+	rival          rival
 
 	counted traffic        // what the activity has of its counters
 	marks   [2]trafficMark // two earlier values of that, for its rates; the older first
@@ -120,7 +119,7 @@ func (m *Table) stateForClients(w *member) string {
 	return m.stateOf(w)
 }
 
-// Heartbeat takes a worker's heartbeat in and says what the worker lacks.
+// Heartbeat takes in a worker's heartbeat that has passed CheckDuplicate, and says what the worker lacks.
 func (m *Table) Heartbeat(r *api.HeartbeatRequest) (*api.HeartbeatReply, error) {
 	st := m.state()
 	reply := &api.HeartbeatReply{ClusterId: st.ClusterID}
@@ -131,9 +130,7 @@ func (m *Table) Heartbeat(r *api.HeartbeatRequest) (*api.HeartbeatReply, error) 
 	if err := m.checkBuild(st, r); err != nil {
 		return nil, err
 	}
-	if err := m.hear(r); err != nil {
-		return nil, err
-	}
+	m.hear(r)
 	reply.Registered = m.isCurrent(st, known, r)
 	reply.NeedFull = m.blocks.NeedFull(block.WorkerID(r.GetWorkerId()), r.GetStartEpoch())
 	if r.GetMountsVersion() != st.MountsVersion {
@@ -188,7 +185,7 @@ func (m *Table) expectAll() {
 	m.Changed.Notify()
 }
 
-func (m *Table) hear(r *api.HeartbeatRequest) error {
+func (m *Table) hear(r *api.HeartbeatRequest) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if !m.hearing {
@@ -196,12 +193,8 @@ func (m *Table) hear(r *api.HeartbeatRequest) error {
 		m.expectAll()
 	}
 	w := m.of(r.GetWorkerId())
-	if r.GetStartEpoch() < w.epoch && m.stateOf(w) == Live {
-		return errs.E(errs.Busy, "heartbeat", r.GetWorkerId(), errors.New("a worker of this ID that was started later is alive")).
-			WithHint("do two workers share a copy of one data directory?")
-	}
 	if w.left && r.GetStartEpoch() == w.epoch {
-		return nil // it was under way when the worker stopped, and the last one has overtaken it
+		return // it was under way when the worker stopped, and the last one has overtaken it
 	}
 	changed := !proto.Equal(w.addresses, r.GetAddresses()) || len(w.tiers) != len(r.GetTiers())
 	m.countWorker(w, r)
@@ -223,7 +216,6 @@ func (m *Table) hear(r *api.HeartbeatRequest) error {
 	if changed {
 		m.Changed.Notify()
 	}
-	return nil
 }
 
 // tick follows the workers' silence: it tells watchers of changed states and

@@ -58,6 +58,7 @@ func (m *Table) describe(stateOf func(*member) string) []*api.WorkerInfo {
 	for id, reg := range st.Workers {
 		w := m.of(id)
 		info := &api.WorkerInfo{Id: id, State: stateOf(w), Tiers: w.tiers, Addresses: w.addresses, Version: w.build.GetVersion(), Writes: w.writes}
+		info.Duplicate = m.duplicateOf(w)
 		if reg.Draining && info.GetState() == Live {
 			info.State = Draining
 		}

@@ -69,6 +69,7 @@ type Sources struct {
 	Watch     *ufs.Watch
 	Counters  *UFSCounters
 	Native    func() *api.NativeHealth // nil unless this master leads and has native under-stores
+	OldImage  func() string            // see history.Guard.Evidence
 }
 
 type collector struct{ Sources }
@@ -112,10 +113,14 @@ func (ch samples) counter(v int64, name, help string, labels ...string) {
 func (c *collector) Collect(ch chan<- prometheus.Metric) {
 	gauge, counter := samples(ch).gauge, samples(ch).counter
 	st := c.State()
-	leads := 0.0
+	var leads, old float64
 	if c.Leading() {
-		leads = 1
+		if leads = 1; c.OldImage() != "" {
+			old = 1
+		}
 	}
+	gauge(old, "old_image", "1 if this master leads, and a worker has seen a state that it does not have.")
+	gauge(float64(c.Members.CountDuplicates()), "duplicate_workers", "Workers with whose ID a second process runs.")
 	gauge(leads, "leader", "1 if this master leads.")
 	gauge(float64(st.Index), "applied_index", "Index of the last log entry that the state machine applied.")
 	for state, n := range c.Members.CountByState() {

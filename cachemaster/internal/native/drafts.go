@@ -23,7 +23,9 @@ func (s *Service) admitDrafts(ctx context.Context, op *api.TreeOp) error {
 		return nil
 	}
 	err := s.UseIfKnown(ctx, feature.Savepoints)
-	if err == nil || op.GetDraftStep() != nil {
+	if err == nil { // nobody can downgrade any more, so epochs cost nothing
+		return s.History.UseEpochs(ctx)
+	} else if op.GetDraftStep() != nil {
 		return err
 	}
 	// A master that lags behind must not drop the reference.

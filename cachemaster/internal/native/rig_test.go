@@ -226,6 +226,11 @@ func (r *rig) setThrough(uncover bool) error {
 	return r.command(fsm.Command{SetUFS: &fsm.SetUFS{Path: m.Path, Was: m.Changed, Options: options, Freshness: m.Freshness, TTLMillis: m.TTLMillis, Uncover: uncover}})
 }
 
+type oneHistory struct{}
+
+func (oneHistory) UseEpochs(context.Context) error { return nil }
+func (oneHistory) Await(context.Context) error     { return nil }
+
 // elect begins a term. The leader keeps the cache of an earlier one, if that is given.
 func (r *rig) elect(earlier *leader) {
 	log, l := slog.New(slog.DiscardHandler), &leader{rig: r}
@@ -238,7 +243,7 @@ func (r *rig) elect(earlier *leader) {
 		stores := namespace.NewStores(ufs.Registry{"s3": open, "file": open}, nil, nil, log)
 		s := New(Deps{
 			Raft: l, Store: r, Members: members.NewTable(members.Config{}, time.Now, r.store.State, blockmap.New(time.Now)),
-			Stored: func(string) {}, Invalidations: noHolders{}, Clock: await.SystemClock{}, Log: log,
+			Stored: func(string) {}, Invalidations: noHolders{}, History: oneHistory{}, Clock: await.SystemClock{}, Log: log,
 			Namespace: namespace.New(namespace.DefaultConfig(), time.Now, r.store.State, stores), Stores: stores,
 			DirTime:    func(f *namespace.File) (time.Time, error) { return f.Info.MTime, nil },
 			UseIfKnown: func(context.Context, string) error { return r.noRounds },

@@ -43,6 +43,12 @@ type Invalidations interface {
 	AwaitHolders(ctx context.Context, writer string, paths, trees []string) error
 }
 
+// History is what this package needs of history.Guard.
+type History interface {
+	UseEpochs(context.Context) error
+	Await(context.Context) error
+}
+
 // Deps is what a service is given.
 type Deps struct {
 	Raft    Raft
@@ -50,6 +56,7 @@ type Deps struct {
 	Members *members.Table
 	Workers *members.Pool
 	Modes   *modes.Guard
+	History History
 	// UseFeature and CheckFeature are features.Gate.Use and Check.
 	UseFeature, CheckFeature func(ctx context.Context, names ...string) error
 	// UseIfKnown is features.Gate.UseIfKnown.

@@ -24,6 +24,7 @@ type uploads struct{ s *Service }
 func (s *Service) newUploader() *writeback.Uploader {
 	u := writeback.New(writeback.Deps{Trees: uploads{s}, Workers: uploads{s}, Stores: uploads{s}, Log: s.Log})
 	u.Ample, u.Index = s.isAmple, s.Namespace.Index
+	u.AwaitHistory = func(ctx context.Context) error { return s.History.Await(ctx) }
 	return u
 }
 

@@ -1,14 +1,17 @@
 package replica
 
 import (
+	"cmp"
 	"context"
 	"fmt"
+	"math/rand/v2"
 	"sync"
 	"time"
 
 	"millrace/cachemaster/fsm"
 	"millrace/cachemaster/internal/await"
 	"millrace/internal/errs"
+	"millrace/internal/feature"
 )
 
 // Leader is the work of a master that leads.
@@ -77,10 +80,15 @@ func (r *Replica) establish(ctx context.Context) error {
 	}
 }
 
-// tryEstablish applies the log, gives a new cluster its ID, and records this master's addresses.
+// tryEstablish applies the log, begins an epoch, gives a new cluster its ID, and records this master's addresses.
 func (r *Replica) tryEstablish(ctx context.Context) error {
 	if err := r.Node.CatchUp(); err != nil {
 		return err
+	}
+	if r.State().Uses(feature.Epochs) {
+		if err := r.BeginEpoch(ctx); err != nil {
+			return err
+		}
 	}
 	if r.State().ClusterID == "" {
 		id, err := r.NewID()
@@ -97,6 +105,13 @@ func (r *Replica) tryEstablish(ctx context.Context) error {
 		}
 	}
 	return r.Node.Readdress(r.ID(), r.Node.Address())
+}
+
+// BeginEpoch commits a new epoch. The cluster uses feature.Epochs.
+func (r *Replica) BeginEpoch(ctx context.Context) error {
+	epoch := &fsm.BeginEpoch{ID: max(rand.Uint64(), 1), After: r.State().Mark(), Micros: uint64(max(r.Clock.Now().UnixMicro(), 0))}
+	_, err := r.Apply(ctx, fsm.Command{BeginEpoch: epoch})
+	return err
 }
 
 // Leading reports whether this master serves as the leader, as far as it knows.
@@ -116,8 +131,17 @@ func (r *Replica) NotLeader() error {
 	return r.Node.NotLeader()
 }
 
-// Confirm returns nil if this master led at some moment after the call began.
+// Confirm returns nil if this master led at some moment after the call began, and has no veto.
 func (r *Replica) Confirm(ctx context.Context) error {
+	if !r.leading.Load() {
+		return r.NotLeader()
+	}
+	veto := r.Veto(ctx) // first, since it counts only if this master still leads afterwards
+	return cmp.Or(r.Node.Verify(ctx), veto)
+}
+
+// ConfirmLead is Confirm without the veto, for what concerns only the group.
+func (r *Replica) ConfirmLead(ctx context.Context) error {
 	if !r.leading.Load() {
 		return r.NotLeader()
 	}

@@ -45,7 +45,7 @@ func elected(t *testing.T) *Replica {
 	must.OK(t, n.Open())
 	must.OK(t, n.Start([]raft.Server{{ID: raft.ServerID(n.ID()), Address: raft.ServerAddress(n.Address())}}))
 	must.Eventually(t, "the election", func() bool { return n.CatchUp() == nil })
-	return New(Deps{Node: n, Store: store, GRPC: "127.0.0.1:1", Clock: await.SystemClock{}, Log: log})
+	return New(Deps{Node: n, Store: store, GRPC: "127.0.0.1:1", Veto: func(context.Context) error { return nil }, Clock: await.SystemClock{}, Log: log})
 }
 
 func TestTermThatBeginsDuringAFailingTransferIsServed(t *testing.T) {

@@ -3,7 +3,8 @@
 // of a master read and change the replicated state through it.
 //
 // Invariants:
-//   - Leading is true only after all that earlier leaders committed was applied.
+//   - Leading is true only after all that earlier leaders committed was applied, and this
+//     leader's epoch has begun, if the cluster has epochs.
 //   - Confirm and Begin succeed only if a majority followed this master after the call began.
 package replica
 
@@ -35,8 +36,10 @@ type Deps struct {
 	Store *fsm.Store
 	// GRPC and HTTP are where others reach this master.
 	GRPC, HTTP string
-	Clock      await.Clock
-	Log        *slog.Logger
+	// Veto says why a leader must not use or change its state at present; nil if it may.
+	Veto  func(context.Context) error
+	Clock await.Clock
+	Log   *slog.Logger
 }
 
 // Replica is this master's copy of the replicated state. It is safe for concurrent use.
@@ -62,6 +65,11 @@ func (r *Replica) State() *fsm.State { return r.Store.State() }
 // Apply commits a command and returns the state machine's answer. While the disk is full it
 // refuses the commands that users ask for.
 func (r *Replica) Apply(ctx context.Context, c fsm.Command) (fsm.Result, error) {
+	if !ofTheGroup(c) {
+		if err := r.mayChange(ctx); err != nil {
+			return fsm.Result{}, err
+		}
+	}
 	if deferrable(c) {
 		if err := r.Node.CheckSpace(); err != nil {
 			return fsm.Result{}, err
@@ -77,6 +85,9 @@ func (r *Replica) Apply(ctx context.Context, c fsm.Command) (fsm.Result, error) 
 // ApplyTree commits a change of the trees. That they have refused it is a result, and no error.
 // While the disk is full, nothing may be added to them.
 func (r *Replica) ApplyTree(ctx context.Context, op *api.TreeOp) (*api.TreeResult, error) {
+	if err := r.mayChange(ctx); err != nil {
+		return nil, err
+	}
 	if op.GetMake() != nil || op.GetLink() != nil || op.GetRange().GetSource() != 0 || len(op.GetCommit().GetExtents())+len(op.GetDraftStep().GetExtents()) > 0 ||
 		op.GetSnapshot().GetAdd() != nil {
 		if err := r.Node.CheckSpace(); err != nil {
@@ -91,6 +102,14 @@ func (r *Replica) ApplyTree(ctx context.Context, op *api.TreeOp) (*api.TreeResul
 	return result.Tree, err
 }
 
+// mayChange refuses a change under a veto, and before this term's epoch has begun, on which new IDs depend.
+func (r *Replica) mayChange(ctx context.Context) error {
+	if r.leading.Load() && r.Veto(ctx) == nil {
+		return nil // the commit confirms the leader
+	}
+	return r.Confirm(ctx)
+}
+
 func (r *Replica) commit(ctx context.Context, entry []byte) (fsm.Result, error) {
 	answer, err := r.Node.Apply(ctx, entry)
 	if err != nil {
@@ -101,6 +120,11 @@ func (r *Replica) commit(ctx context.Context, entry []byte) (fsm.Result, error) 
 		return fsm.Result{}, errs.E(errs.Internal, "commit", "", fmt.Errorf("answer of type %T", answer))
 	}
 	return result, result.Err
+}
+
+// ofTheGroup reports whether a command is one without which the masters cannot lead or be replaced.
+func ofTheGroup(c fsm.Command) bool {
+	return c.Bootstrap != nil || c.RegisterMaster != nil || c.RemoveMaster != nil || c.BeginEpoch != nil
 }
 
 // deferrable reports whether the cluster can go on serving reads without a command.

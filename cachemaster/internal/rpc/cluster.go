@@ -56,6 +56,7 @@ func (s *clusterService) Status(ctx context.Context, _ *api.StatusRequest) (*api
 		Security:    s.Group.SecurityStatus(),
 		Rules:       s.Rules.Statuses(ctx, st, members.StatusTimeout),
 		Native:      s.Group.NativeHealth(),
+		OldImage:    s.Group.OldImage(),
 
 		WorkerCounters: s.Members.WorkerCounters(),
 	}, nil

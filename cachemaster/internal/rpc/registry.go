@@ -5,6 +5,10 @@ import (
 	"errors"
 	"fmt"
 
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/protobuf/proto"
+
 	"millrace/api"
 	"millrace/block"
 	"millrace/cachemaster/blockmap"
@@ -73,7 +77,11 @@ func checkWorker(r *api.RegisterRequest) error {
 }
 
 // Heartbeat implements api.WorkerRegistryServiceServer.
-func (s *registryService) Heartbeat(_ context.Context, r *api.HeartbeatRequest) (*api.HeartbeatReply, error) {
+func (s *registryService) Heartbeat(ctx context.Context, r *api.HeartbeatRequest) (*api.HeartbeatReply, error) {
+	if err := s.Members.CheckDuplicate(r, s.Raft.Leading()); err != nil {
+		return nil, err
+	}
+	contained := s.History.Hear(r) // before the worker counts as live, and gets orders
 	if _, ok := s.Raft.State().Workers[r.GetWorkerId()]; ok && builds.Check("", "", r.GetBuild()) == nil {
 		s.Builds.PutWorker(r.GetWorkerId(), r.GetBuild()) // also of one that is refused
 	}
@@ -81,11 +89,38 @@ func (s *registryService) Heartbeat(_ context.Context, r *api.HeartbeatRequest) 
 	if err != nil {
 		return nil, err
 	}
-	reply.MasterId = s.Raft.ID()
+	if contained {
+		reply.Mark = s.History.Mark()
+	} else if err := s.History.Check(ctx, r.GetSeen()); errors.Is(err, errs.Stale) {
+		return nil, err
+	} else { // this master lags behind, or follows one that has lost its history
+		reply.Mounts, reply.Placement, reply.Rules = nil, nil, nil
+	}
+	reply.MasterId, reply.ChecksHistory = s.Raft.ID(), true
 	for _, m := range s.Raft.State().Masters {
 		reply.Masters = append(reply.Masters, &api.MasterAddress{Id: m.ID, Grpc: m.GRPC})
 	}
 	return reply, nil
+}
+
+// checkRun is an interceptor for the calls that workers make to the leader. It refuses one that has
+// overtaken the heartbeat by which the worker would have been refused. The worker tries again.
+func (s *registryService) checkRun(ctx context.Context, req any, _ *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (any, error) {
+	for _, encoded := range metadata.ValueFromIncomingContext(ctx, api.WorkerRunKey) {
+		run := &api.WorkerRun{}
+		if err := proto.Unmarshal([]byte(encoded), run); err != nil {
+			return nil, errs.E(errs.Invalid, "read the metadata", api.WorkerRunKey, err)
+		}
+		if s.Members.Displaced(run.GetWorkerId(), run.GetStartEpoch()) {
+			return nil, errs.Errorf(errs.Unavailable, "the masters have last heard another process with this worker's ID")
+		}
+		if err := s.History.Check(ctx, run.GetSeen()); errors.Is(err, errs.Stale) {
+			return nil, errs.Errorf(errs.Unavailable, "%s", err.Error())
+		} else if err != nil {
+			return nil, err
+		}
+	}
+	return handler(ctx, req)
 }
 
 // ReportBlocks implements api.WorkerRegistryServiceServer.

@@ -18,6 +18,7 @@ import (
 	"millrace/cachemaster/internal/features"
 	"millrace/cachemaster/internal/fsck"
 	"millrace/cachemaster/internal/group"
+	"millrace/cachemaster/internal/history"
 	"millrace/cachemaster/internal/invalidation"
 	"millrace/cachemaster/internal/members"
 	"millrace/cachemaster/internal/metrics"
@@ -55,6 +56,7 @@ type Deps struct {
 	Blocks    *blockmap.Map
 	Builds    *builds.Last
 	Features  *features.Gate
+	History   *history.Guard
 	Counters  *metrics.UFSCounters
 
 	// These are services themselves.
@@ -74,9 +76,9 @@ type Deps struct {
 
 // NewServer returns a server with all services of a master.
 func NewServer(d Deps) *grpc.Server {
-	authorizer, gate := authz.New(d.Raft, d.Security, d.Modes, d.Now), memberGate{d.Raft}
+	authorizer, gate, registry := authz.New(d.Raft, d.Security, d.Modes, d.Now), memberGate{d.Raft}, &registryService{Deps: &d}
 	s := grpc.NewServer(append(rpcconn.ServerOptions(d.Security),
-		grpc.ChainUnaryInterceptor(authorizer.Unary, gate.unary),
+		grpc.ChainUnaryInterceptor(authorizer.Unary, gate.unary, registry.checkRun),
 		grpc.ChainStreamInterceptor(authorizer.Stream, gate.stream),
 		grpc.MaxConcurrentStreams(maxStreams),
 	)...)
@@ -92,7 +94,7 @@ func NewServer(d Deps) *grpc.Server {
 	api.RegisterNamespaceServiceServer(s, NewNamespaceService(d))
 	api.RegisterWriteServiceServer(s, &writeService{Deps: &d, authorizer: authorizer})
 	api.RegisterClusterServiceServer(s, &clusterService{Deps: &d})
-	api.RegisterWorkerRegistryServiceServer(s, &registryService{Deps: &d})
+	api.RegisterWorkerRegistryServiceServer(s, registry)
 	api.RegisterWorkersServiceServer(s, &workersService{Deps: &d})
 	api.RegisterLocationServiceServer(s, &locationService{Deps: &d})
 	api.RegisterOverviewServiceServer(s, &overviewService{Deps: &d})

@@ -82,16 +82,14 @@ func (m *Masters) AwaitHolders(ctx context.Context, in *api.AwaitHoldersRequest)
 }
 
 // CallLeader repeats an attempt, at one master after the other, until the leader has answered it or
-// ctx ends.
+// ctx ends. While there is a Refusal it waits, as in an outage.
 func (m *Masters) CallLeader(ctx context.Context, attempt func(context.Context, *grpc.ClientConn) error) error {
 	err := errors.New("no master is known")
 	for {
-		links := m.links()
-		for range links {
+		links, refusal := m.links(), m.Refusal()
+		for i := 0; i < len(links) && refusal == nil; i++ {
 			at := m.leader.Load()
-			within, cancel := context.WithTimeout(ctx, m.cfg.Timeout)
-			last := attempt(within, links[int(at)%len(links)].conn)
-			cancel()
+			last := m.call(ctx, links[int(at)%len(links)], attempt)
 			if kind := errs.KindOf(last); ctx.Err() != nil && last != nil {
 				break
 			} else if kind != errs.NotLeader && kind != errs.Unavailable && kind != errs.Timeout {
@@ -100,12 +98,28 @@ func (m *Masters) CallLeader(ctx context.Context, attempt func(context.Context, 
 			err = last
 			m.leader.CompareAndSwap(at, at+1)
 		}
-		if wait.For(ctx, leaderPause) != nil {
+		switch {
+		case wait.For(ctx, leaderPause) == nil:
+		case refusal != nil:
+			return unavailable(refusal)
+		default:
 			return errs.E(errs.Unavailable, "", "", fmt.Errorf("no leader of the masters has answered: %s", err.Error())).
 				WithHint("`millrace masters ls` shows whether most of them run")
 		}
 	}
 }
+
+func (m *Masters) call(ctx context.Context, l *link, attempt func(context.Context, *grpc.ClientConn) error) error {
+	if l.reporter.predatesEpochs.Load() {
+		return unavailable(errOldRelease)
+	}
+	ctx, cancel := context.WithTimeout(m.withRun(ctx), m.cfg.Timeout)
+	defer cancel()
+	return attempt(ctx, l.conn)
+}
+
+// unavailable keeps the text of a refusal, whose kind would be taken to be about a user's file.
+func unavailable(refusal error) error { return errs.Errorf(errs.Unavailable, "%s", refusal.Error()) }
 
 // RightsOf returns the grants of a name. It asks all masters at once, since only the
 // leader answers.

@@ -6,6 +6,8 @@
 //   - The reports of one start epoch to one master are numbered without gaps. After any
 //     uncertainty the next report is a full one.
 //   - A master that is reachable at two addresses gets reports at one of them.
+//   - No call goes to a leader that has refused the worker's mark or its process (standing.go). Each
+//     call presents both, so that a leader can refuse the first.
 //   - The changes that wait for a master are bounded.
 //   - Leaving takes bounded time.
 package report
@@ -27,6 +29,7 @@ import (
 	"millrace/cacheworker/internal/statefile"
 	"millrace/internal/rpcconn"
 	"millrace/internal/security"
+	"millrace/internal/wait"
 	"millrace/tier"
 )
 
@@ -57,8 +60,9 @@ const mastersFile = "masters.json"
 // they name, so that a master that joins the group knows the worker before it can lead. It
 // is safe for concurrent use.
 type Masters struct {
-	cfg    Config
-	worker Worker
+	cfg      Config
+	worker   Worker
+	standing *standing
 
 	list atomic.Pointer[[]*link] // the configured ones first; replaced under mu
 	news chan struct{}           // one element: there is a new one
@@ -83,7 +87,11 @@ type link struct {
 // New returns the configured masters and those that the last run saved. It calls none of
 // them.
 func New(cfg Config, w Worker) (*Masters, error) {
-	m := &Masters{cfg: cfg, worker: w, news: make(chan struct{}, 1), name: filepath.Join(cfg.DataDir, mastersFile)}
+	st, err := loadStanding(cfg.DataDir)
+	if err != nil {
+		return nil, err
+	}
+	m := &Masters{cfg: cfg, worker: w, standing: st, news: make(chan struct{}, 1), name: filepath.Join(cfg.DataDir, mastersFile)}
 	if err := statefile.Read("read the masters", m.name, func(b []byte) error { return json.Unmarshal(b, &m.saved) }); err != nil {
 		return nil, err
 	}
@@ -142,7 +150,7 @@ func (m *Masters) dial(addr string) (*link, error) {
 	if err != nil {
 		return nil, err
 	}
-	r := newReporter(addr, api.NewWorkerRegistryServiceClient(conn), m.worker, m.cfg)
+	r := newReporter(addr, api.NewWorkerRegistryServiceClient(conn), m.worker, m.standing, m.cfg)
 	r.met = m.met
 	return &link{addr: addr, conn: conn, reporter: r}, nil
 }
@@ -231,6 +239,11 @@ func (m *Masters) drop(gone *link) {
 // Run reports to all masters until ctx ends, and then tells them that the worker leaves.
 func (m *Masters) Run(ctx context.Context) {
 	var g sync.WaitGroup
+	g.Go(func() {
+		for failing := false; wait.For(ctx, m.cfg.Heartbeat) == nil; {
+			failing = !m.saveMark(failing)
+		}
+	})
 	begun := make(map[*link]bool)
 	for {
 		for _, l := range m.links() {
@@ -244,9 +257,18 @@ func (m *Masters) Run(ctx context.Context) {
 		case <-m.news:
 		case <-ctx.Done():
 			g.Wait()
+			m.saveMark(false)
 			return
 		}
 	}
+}
+
+func (m *Masters) saveMark(quietly bool) (ok bool) {
+	err := m.standing.save()
+	if err != nil && !quietly {
+		m.cfg.Log.Warn("after a restart, this worker may not recognize masters from an old image", "err", err)
+	}
+	return err == nil
 }
 
 // Flush sends the changes that are left after Run has returned, as far as time allows.

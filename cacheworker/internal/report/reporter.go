@@ -48,6 +48,7 @@ type reporter struct {
 	addr     string
 	master   registry
 	worker   Worker
+	standing *standing
 	interval time.Duration
 	gather   time.Duration // how long changes are gathered
 	timeout  time.Duration
@@ -62,6 +63,8 @@ type reporter struct {
 	inContact atomic.Bool   // the last heartbeat was answered
 	retired   chan struct{} // closed when it is to end, without a word to the master
 	retireOne sync.Once
+	// predatesEpochs says that the master's release has no epochs, while the worker has seen one.
+	predatesEpochs atomic.Bool
 
 	contact chan bool // from sendHeartbeats to sendReports: whether the master listens
 	heard   bool      // the same; only sendReports uses it until it ends
@@ -70,9 +73,9 @@ type reporter struct {
 // kickQueue bounds how many can wait for one heartbeat.
 const kickQueue = 64
 
-func newReporter(addr string, master registry, s Worker, cfg Config) *reporter {
+func newReporter(addr string, master registry, s Worker, st *standing, cfg Config) *reporter {
 	return &reporter{
-		addr: addr, master: master, worker: s,
+		addr: addr, master: master, worker: s, standing: st,
 		interval: cfg.Heartbeat, gather: cfg.ReportInterval, timeout: cfg.Timeout,
 		changes: newChanges(cfg.ReportQueue), log: cfg.Log.With("master", addr),
 		kicks: make(chan chan<- error, kickQueue), contact: make(chan bool, 1),
@@ -104,11 +107,13 @@ func (r *reporter) run(ctx context.Context) {
 	}
 	ctx, cancel = context.WithTimeout(context.WithoutCancel(ctx), min(r.timeout, leaveTimeout))
 	defer cancel()
-	in := r.worker.HeartbeatRequest()
+	in := r.standing.present(r.worker.HeartbeatRequest())
 	in.Leaving = true
-	if _, err := r.master.Heartbeat(ctx, in); err != nil {
+	reply, err := r.master.Heartbeat(ctx, in)
+	if err != nil {
 		r.log.Debug("leaving a master", "err", err)
 	}
+	r.standing.advance(in, reply)
 }
 
 // retire ends the reporter: another one reports to its master.
@@ -193,7 +198,8 @@ func (c *contactLog) note(log *slog.Logger, err error) {
 		*c = contactLog{}
 		return
 	}
-	now := contactLog{cause: err.Error(), refused: errs.KindOf(err) == errs.Permission, at: time.Now()}
+	kind := errs.KindOf(err)
+	now := contactLog{cause: err.Error(), refused: kind == errs.Permission || kind == errs.Stale || kind == errs.Exists, at: time.Now()}
 	switch {
 	case now.cause == c.cause, now.refused == c.refused && now.at.Sub(c.at) < causePause:
 		return
@@ -220,16 +226,21 @@ func (r *reporter) setContact(heard bool) {
 func (r *reporter) exchange(ctx context.Context) (heard, news bool, err error) {
 	ctx, cancel := context.WithTimeout(ctx, r.timeout)
 	defer cancel()
-	told, fulls := r.worker.HeartbeatRequest(), r.changes.fulls()
+	told, fulls := r.standing.present(r.worker.HeartbeatRequest()), r.changes.fulls()
 	reply, err := r.master.Heartbeat(ctx, told)
 	r.inContact.Store(err == nil)
 	if err != nil {
 		r.noteRefusal(err)
+		r.standing.refused(err)
 		return false, false, err
+	}
+	if r.predatesEpochs.Store(told.GetSeen().GetEpoch() != 0 && !reply.GetChecksHistory()); r.predatesEpochs.Load() {
+		return false, false, errOldRelease
 	}
 	if err := r.worker.Adopt(reply.GetClusterId(), reply.GetMounts(), reply.GetPlacement()); err != nil {
 		return false, false, err
 	}
+	r.standing.advance(told, reply)
 	r.worker.AdoptRules(reply.GetRules())
 	if r.met != nil && !r.met(r, reply.GetMasterId(), reply.GetMasters()) {
 		r.retire()

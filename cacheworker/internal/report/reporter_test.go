@@ -120,7 +120,7 @@ func reporting(t *testing.T, m *reporttest.Master, s *fakeWorker, test func()) {
 			ReportQueue: 2 * BatchSize, Log: slog.New(slog.DiscardHandler),
 		}
 		s.cached = make(map[block.Key]int64)
-		s.r = newReporter("m", reporttest.Client{Master: m}, s, cfg)
+		s.r = newReporter("m", reporttest.Client{Master: m}, s, &standing{}, cfg)
 		s.note = s.r.changes.note
 		ctx, cancel := context.WithCancel(t.Context())
 		done := make(chan struct{})

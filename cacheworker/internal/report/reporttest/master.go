@@ -30,7 +30,8 @@ type Master struct {
 	Down         bool // every call fails
 	Follower     bool // does not register
 	Refuses      error
-	Known        bool // the worker
+	Mark         *api.HistoryMark // nil: its release has none
+	Known        bool             // the worker
 	Mounts       *api.Mounts
 	Placement    *api.Placement
 	Beats        int
@@ -70,6 +71,7 @@ func (m *Master) heartbeat(in *api.HeartbeatRequest) (*api.HeartbeatReply, error
 	}
 	out := &api.HeartbeatReply{
 		Registered: m.Known, NeedFull: m.wantFull && !m.inFull, ClusterId: m.Cluster, MasterId: m.ID, Masters: m.Group,
+		Mark: m.Mark, ChecksHistory: m.Mark != nil,
 	}
 	if m.Known && in.GetMountsVersion() != m.Mounts.GetVersion() {
 		out.Mounts = m.Mounts
