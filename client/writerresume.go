@@ -14,10 +14,10 @@ import (
 	"millrace/internal/errs"
 )
 
-// resume begins another attempt. If the cluster refuses that, the draft is bound to the current one.
+// resume begins another attempt. If the cluster refuses that, or no worker has a disk for it, the draft is bound to the current one.
 func (f *failover) resume(ctx context.Context) error {
 	old, until := f.current.Load(), time.Now().Add(f.c.workerTimeout())
-	s := &search{until: until}
+	s := &search{until: until, hopeful: !errors.Is(f.broken, errs.Unsupported)}
 	if at := old.worker.Load(); at != nil && old.silent {
 		s.failed = append(s.failed, *at)
 	}
@@ -25,6 +25,7 @@ func (f *failover) resume(ctx context.Context) error {
 	old.unreachable.Store(false)
 	for backoff := (retry.Backoff{}); ; {
 		next, reply, err := f.tryResume(ctx, s)
+		s.hopeful = s.hopeful || !errors.Is(failureOf(reply), errs.Unsupported)
 		switch {
 		case err == nil && len(reply.GetFailure()) == 0:
 			f.current.Store(next)
@@ -34,7 +35,7 @@ func (f *failover) resume(ctx context.Context) error {
 			}
 			f.c.tasks.try(func(ctx context.Context) { old.tell(ctx, api.DraftOp_DRAFT_OP_DISCARD, false) }) // else it expires
 			return nil
-		case err == nil && !reply.GetLost(), err != nil && !route.Retryable(err):
+		case err == nil && !reply.GetLost(), err != nil && !route.Retryable(err), s.round > 0 && !s.hopeful:
 			f.broken, f.bound, f.gone = nil, true, err == nil && errors.Is(failureOf(reply), errs.Unknown)
 			return nil
 		case !backoff.Wait(ctx, nil):
@@ -50,6 +51,8 @@ type search struct {
 	until  time.Time
 	round  int
 	failed []block.WorkerID // in this one
+	// hopeful is false while each worker, the current one first, has said that its durable_dir is unusable.
+	hopeful bool
 }
 
 // choose returns the next worker to ask. If no other takes the draft, that is the one which it has wanted to leave.

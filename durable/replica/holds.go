@@ -98,7 +98,7 @@ func (o *holds) tryTake(use purpose, own bool) (_ *primary, await *allocation, _
 	v := o.pools[use]
 	if v == nil {
 		if err := o.node.CheckDisk(); err != nil {
-			return nil, nil, err
+			return nil, nil, UnfitError{err}
 		}
 		v = &pool{}
 		o.pools[use] = v

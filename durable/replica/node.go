@@ -40,6 +40,11 @@ const (
 // ErrStopping is the error of a worker that stops.
 var ErrStopping error = errs.E(errs.Unavailable, "", "", errors.New("the worker is stopping"))
 
+// UnfitError is the refusal of CheckDisk to begin a segment. Another worker may not have it.
+type UnfitError struct{ error }
+
+func (e UnfitError) Unwrap() error { return e.error }
+
 // Leader is the leader of the masters, as the worker's session reaches it.
 type Leader interface {
 	// Session returns the session; 0 if there is none.

@@ -90,8 +90,32 @@ func (w *world) startOldWorker(ctx context.Context, rng *rand.Rand) error {
 	if err := w.begin(ctx, p); err != nil {
 		return err
 	}
+	w.takenBack = append(w.takenBack, p)
 	trial.Sleep(ctx, 5*time.Second) // in which the leader finds what it lacks
 	return w.repaired(ctx)
+}
+
+// removeReturned removes the replicas that were deleted after an image was taken, and have come back
+// with it. No other worker may have any that belong to no segment.
+func (w *world) removeReturned(ctx context.Context) error {
+	st, err := w.admin.Status(ctx)
+	if err != nil {
+		return err
+	}
+	allowed := make(map[string]bool)
+	for _, k := range st.Workers {
+		allowed[k.ID] = slices.ContainsFunc(w.takenBack, func(p *harness.Process) bool { return p.Address("grpc") == k.Address })
+	}
+	summary, err := w.admin.Fsck(ctx, client.FsckOptions{RemoveUnreferenced: true}, func(f client.FsckFinding) error {
+		if f.Kind == client.FsckUnreferenced && allowed[f.Workers[0]] {
+			return nil
+		}
+		return fmt.Errorf("it finds %+v", f)
+	})
+	if err == nil {
+		w.log.Say("fsck has removed %d replicas that old images had brought back", summary.RemovedReplicas)
+	}
+	return err
 }
 
 // cloneWorker starts a second process on a copy of a worker's data directory, until that is named.

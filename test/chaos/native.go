@@ -115,6 +115,9 @@ func (w *world) checkNative(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	if err := w.removeReturned(ctx); err != nil {
+		return err
+	}
 	for _, r := range w.nativeWriters {
 		for _, path := range slices.AppendSeq(slices.Clone(r.gone), maps.Keys(r.files)) {
 			if err := r.check(ctx, path); err != nil {

@@ -79,6 +79,7 @@ type world struct {
 	markers            markerWatch
 	lockers            []*locker
 	mounts             []*harness.Process // of writers
+	takenBack          []*harness.Process // workers that have started from an old image
 	opener             opener.Process     // of their files
 	tally              tally
 

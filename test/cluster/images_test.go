@@ -200,3 +200,17 @@ func TestDurableDiskThatIsNotMounted(t *testing.T) {
 	r.put(t, r.on(t, 0), "/scratch/later", 1000)
 	r.verify(t)
 }
+
+// A host whose worker can store nothing writes through another one.
+func TestPrimaryWithoutItsDisk(t *testing.T) {
+	testenv.Require(t, testenv.Mounts)
+	t.Parallel()
+	r := startReplicated(t, 1, 2, nil, "copies=1")
+	cl, dir := r.on(t, 0), r.dirOf(t, r.Workers()[0])
+	r.put(t, r.on(t, 1), "/scratch/first", 1000) // with which the cluster uses savepoints
+	must.OK(t, errors.Join(os.MkdirAll(dir, 0o700), unix.Mount("none", dir, "tmpfs", unix.MS_RDONLY, "")))
+	t.Cleanup(func() { _ = unix.Unmount(dir, unix.MNT_DETACH) })
+	r.put(t, cl, "/scratch/small", 1000)
+	r.put(t, cl, "/scratch/large", ownSegment)
+	r.verify(t)
+}

@@ -18,8 +18,8 @@ type attemptError struct{ error }
 func (e attemptError) Unwrap() error { return e.error }
 
 func endsOnlyAttempt(err error) bool {
-	return errors.As(err, new(attemptError)) || errors.Is(err, errLost) || errors.Is(err, replica.ErrStopping) ||
-		errors.Is(err, errUncertain) || errors.Is(err, session.ErrUncertain)
+	return errors.As(err, new(attemptError)) || errors.As(err, new(replica.UnfitError)) || errors.Is(err, errLost) ||
+		errors.Is(err, replica.ErrStopping) || errors.Is(err, errUncertain) || errors.Is(err, session.ErrUncertain)
 }
 
 // explain marks an error that may stem from the end of the worker's session. The caller has the batch to itself.
