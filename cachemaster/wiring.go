@@ -111,7 +111,7 @@ func (m *Master) wireCluster() {
 	m.features = features.New(features.Deps{
 		Raft: m.raft, Node: m.node, Members: m.members, Announcements: m.announcements, Builds: m.builds, Version: deps.Version, Log: m.log,
 	})
-	m.history = history.New(history.Deps{Raft: m.raft, UseIfKnown: m.features.UseIfKnown, Now: m.clock.Now, Log: m.log})
+	m.history = history.New(history.Deps{Raft: m.raft, UseIfKnown: m.features.UseIfKnown, Generation: m.node.Generation, Now: m.clock.Now, Log: m.log})
 
 	var voters []raft.Server
 	for _, v := range cfg.Voters {

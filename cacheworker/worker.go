@@ -176,11 +176,9 @@ func New(cfg Config, deps Deps, log *slog.Logger, reg prometheus.Registerer) (*W
 	if err != nil {
 		return nil, err
 	}
-	if w.durable, err = durabledir.Open(durabledir.Config{
+	w.durable = durabledir.Open(durabledir.Config{
 		Path: cfg.DurableDir, DataDir: deps.DataDir, Worker: string(w.ID()), CacheDirs: w.cacheDirs(), Log: log,
-	}); err != nil {
-		return nil, err
-	}
+	})
 	w.native = w.newNative()
 	w.uploads = upload.New(upload.Config{Worker: string(w.ID()), Open: w.uploadTarget, Tree: w.native, Sender: w.sender})
 	w.localRights, w.modes = access.NewCache(w.masters.RightsOf), w.newModeGuard()

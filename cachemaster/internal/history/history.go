@@ -57,6 +57,8 @@ type Deps struct {
 	Raft Raft
 	// UseIfKnown is features.Gate.UseIfKnown.
 	UseIfKnown func(ctx context.Context, name string) error
+	// Generation is consensus.Node.Generation.
+	Generation func() uint64
 	Now        func() time.Time
 	Log        *slog.Logger
 }
@@ -71,6 +73,8 @@ type Guard struct {
 	// graceEnd is fixed by its first call.
 	graceEnd func() time.Time
 	logged   rate.Sometimes
+	// beginning is held while the first epoch is begun.
+	beginning sync.Mutex
 
 	mu    sync.Mutex
 	ahead map[string]witness // by worker ID
@@ -97,26 +101,33 @@ func New(d Deps) *Guard {
 // UseEpochs begins the cluster's first epoch, if all members know the feature. Else the marks have only
 // indexes, which old masters can catch up with.
 func (g *Guard) UseEpochs(ctx context.Context) error {
-	if len(g.Raft.State().History.Epochs) > 0 || g.UseIfKnown(ctx, feature.Epochs) != nil {
+	if g.hasEpochs() || !g.beginning.TryLock() {
+		return nil
+	}
+	defer g.beginning.Unlock()
+	if g.hasEpochs() || g.UseIfKnown(ctx, feature.Epochs) != nil {
 		return nil //nolint:nilerr // the cluster works without them
 	}
 	return g.Raft.BeginEpoch(ctx)
 }
 
-// contains takes the mark of another cluster for none. That worker is refused for its cluster's ID.
-func contains(st *fsm.State, m *api.HistoryMark) bool {
-	return m.GetClusterId() != st.ClusterID || st.Contains(markOf(m))
+func (g *Guard) hasEpochs() bool { return len(g.Raft.State().History.Epochs) > 0 }
+
+// contains takes the mark of another cluster for none: that worker is refused for its cluster's ID. Likewise
+// one from before a restore, which a release without epochs may have made.
+func (g *Guard) contains(m *api.HistoryMark) bool {
+	st := g.Raft.State()
+	return m.GetClusterId() != st.ClusterID || m.GetIndex() < g.Generation() || st.Contains(markOf(m))
 }
 
 func markOf(m *api.HistoryMark) fsm.Mark { return fsm.Mark{Epoch: m.GetEpoch(), Index: m.GetIndex()} }
 
 // Hear takes the mark of a heartbeat, and reports whether the state contains it.
 func (g *Guard) Hear(r *api.HeartbeatRequest) bool {
-	st := g.Raft.State()
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if delete(g.ahead, r.GetWorkerId()); contains(st, r.GetSeen()) {
-		g.agree(st, r.GetWorkerId())
+	if delete(g.ahead, r.GetWorkerId()); g.contains(r.GetSeen()) {
+		g.agree(g.Raft.State(), r.GetWorkerId())
 		return true
 	}
 	if g.prune(); len(g.ahead) < maxAhead {
@@ -156,10 +167,10 @@ func (g *Guard) Mark() *api.HistoryMark {
 // Check returns nil if the state contains a worker's mark. It is errs.Stale if this master leads
 // and lacks it for good.
 func (g *Guard) Check(ctx context.Context, seen *api.HistoryMark) error {
-	if contains(g.Raft.State(), seen) {
+	if g.contains(seen) {
 		return nil
 	}
-	if err := g.Raft.ConfirmLead(ctx); err != nil || contains(g.Raft.State(), seen) {
+	if err := g.Raft.ConfirmLead(ctx); err != nil || g.contains(seen) {
 		return err
 	}
 	err := oldImage(errs.Stale, "a worker "+g.compare(markOf(seen)))
@@ -200,7 +211,7 @@ func (g *Guard) Veto(ctx context.Context) error {
 		if evidence := g.Evidence(); evidence != "" {
 			return oldImage(errs.Unavailable, evidence)
 		}
-		if g.vouched.Load() || len(g.Raft.State().History.Epochs) == 0 || time.Now().After(g.graceEnd()) {
+		if g.vouched.Load() || !g.hasEpochs() || time.Now().After(g.graceEnd()) {
 			return nil
 		}
 		if err := wait.For(ctx, poll); err != nil {

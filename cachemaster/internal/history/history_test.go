@@ -18,6 +18,7 @@ import (
 type master struct {
 	state   fsm.State
 	follows bool
+	since   uint64 // its generation
 }
 
 func (m *master) State() *fsm.State              { return &m.state }
@@ -34,7 +35,7 @@ func (m *master) ConfirmLead(context.Context) error {
 func newGuard() (*Guard, *master) {
 	m := &master{state: fsm.State{ClusterID: "c", Index: 10, History: fsm.History{Epochs: []fsm.Epoch{{ID: 7, First: 5}}}}}
 	m.state.Workers = map[string]fsm.Worker{"w1": {}, "w2": {}}
-	return New(Deps{Raft: m, Now: time.Now, Log: slog.New(slog.DiscardHandler)}), m
+	return New(Deps{Raft: m, Generation: func() uint64 { return m.since }, Now: time.Now, Log: slog.New(slog.DiscardHandler)}), m
 }
 
 func beat(worker, cluster string, index uint64) *api.HeartbeatRequest {
@@ -60,6 +61,15 @@ func TestOneWorkerVetoesWhileItIsHeard(t *testing.T) {
 			t.Errorf("the worker is forgotten after %v", took)
 		}
 	})
+}
+
+// A rollback restores a backup with an earlier release, and leaves the workers' marks where they are.
+func TestMarksFromBeforeARestore(t *testing.T) {
+	g, m := newGuard()
+	m.state.History, m.state.Index, m.since = fsm.History{}, 1010, 1000
+	if !g.Hear(beat("w1", "c", 999)) || g.Hear(beat("w1", "c", 1001)) {
+		t.Error("the restore is not where marks begin to count")
+	}
 }
 
 func TestAFollowerOnlyLags(t *testing.T) {

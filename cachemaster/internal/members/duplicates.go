@@ -3,6 +3,7 @@ package members
 import (
 	"cmp"
 	"fmt"
+	"net"
 	"time"
 
 	"millrace/api"
@@ -36,8 +37,13 @@ func (m *Table) heldByOther(w *member, epoch uint64) bool {
 // before it, since it has its port or its socket.
 func (w *member) restarted(r *api.HeartbeatRequest) bool {
 	was, is := w.addresses, r.GetAddresses()
-	return r.GetStartEpoch() > w.epoch && was.GetBootId() == is.GetBootId() &&
+	return r.GetStartEpoch() > w.epoch && r.GetStartEpoch() != w.noRestart && was.GetBootId() == is.GetBootId() && hostOf(was) == hostOf(is) &&
 		(was.GetGrpc() == is.GetGrpc() || is.GetUnixSocket() != "" && was.GetUnixSocket() == is.GetUnixSocket())
+}
+
+func hostOf(a *api.WorkerAddresses) string {
+	host, _, _ := net.SplitHostPort(a.GetGrpc())
+	return host
 }
 
 // CheckDuplicate refuses the heartbeat of a process whose worker ID another one has. That is
@@ -46,7 +52,11 @@ func (m *Table) CheckDuplicate(r *api.HeartbeatRequest, leading bool) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	w, now := m.members[r.GetWorkerId()], m.now()
-	if w == nil || !r.GetDuplicate() && (!m.heldByOther(w, r.GetStartEpoch()) || w.restarted(r)) {
+	if w == nil || !r.GetDuplicate() && !m.heldByOther(w, r.GetStartEpoch()) {
+		return nil
+	}
+	if !r.GetDuplicate() && w.restarted(r) {
+		w.succeeded = w.epoch
 		return nil
 	}
 	if w.epoch == r.GetStartEpoch() { // this master has heard the two in another order than the leader
@@ -56,6 +66,10 @@ func (m *Table) CheckDuplicate(r *api.HeartbeatRequest, leading bool) error {
 		w.rival = rival{epoch: r.GetStartEpoch(), address: r.GetAddresses().GetGrpc(), first: now}
 	}
 	w.rival.last, w.rival.proven = now, r.GetDuplicate() || w.heard.Sub(w.rival.first) >= provenAfter
+	if w.rival.proven && !r.GetDuplicate() && r.GetStartEpoch() == w.succeeded { // so that was a clone with its names
+		w.noRestart, w.rival = w.epoch, rival{}
+		return nil
+	}
 	kind := errs.Busy
 	if r.GetDuplicate() || w.rival.proven && leading {
 		kind = errs.Exists

@@ -12,7 +12,7 @@ import (
 
 func TestDuplicates(t *testing.T) {
 	process := func(epoch uint64, boot, address string) *api.HeartbeatRequest {
-		return &api.HeartbeatRequest{WorkerId: "w", StartEpoch: epoch, Addresses: &api.WorkerAddresses{BootId: boot, Grpc: address}}
+		return &api.HeartbeatRequest{WorkerId: "w", StartEpoch: epoch, Addresses: &api.WorkerAddresses{BootId: boot, Grpc: address, UnixSocket: "/s"}}
 	}
 	original, restarted, clone, told := process(1, "a", "host:1"), process(2, "a", "host:1"), process(3, "b", "host:1"), process(3, "b", "host:1")
 	told.Duplicate = true
@@ -28,9 +28,14 @@ func TestDuplicates(t *testing.T) {
 		place    uint64
 		named    int
 	}{
-		"a restart":           {steps: []step{{0, original, nil}, {0, restarted, nil}, {0, original, errs.Busy}}, place: 2},
-		"a move by a crash":   {steps: []step{{0, original, nil}, {s, clone, errs.Busy}, {2 * s, clone, nil}}, place: 3},
-		"a clone":             {steps: []step{{0, original, nil}, {0, clone, errs.Busy}, {2 * s, original, nil}, {0, clone, errs.Exists}}, place: 1, named: 1},
+		"a restart":                {steps: []step{{0, original, nil}, {0, restarted, nil}, {0, original, errs.Busy}}, place: 2},
+		"a move by a crash":        {steps: []step{{0, original, nil}, {s, clone, errs.Busy}, {2 * s, clone, nil}}, place: 3},
+		"a clone":                  {steps: []step{{0, original, nil}, {0, clone, errs.Busy}, {2 * s, original, nil}, {0, clone, errs.Exists}}, place: 1, named: 1},
+		"a clone with its host ID": {steps: []step{{0, original, nil}, {0, process(2, "a", "other:1"), errs.Busy}}, place: 1},
+		"a clone with all its names": {steps: []step{
+			{0, original, nil}, {0, restarted, nil}, {0, original, errs.Busy}, {2 * s, restarted, nil}, {0, original, nil},
+			{0, restarted, errs.Busy}, {2 * s, original, nil}, {0, restarted, errs.Exists},
+		}, place: 1, named: 1},
 		"before a follower":   {follower: true, steps: []step{{0, original, nil}, {0, clone, errs.Busy}, {2 * s, original, nil}, {0, clone, errs.Busy}}, place: 1, named: 1},
 		"the clone was first": {follower: true, steps: []step{{0, clone, nil}, {0, original, errs.Busy}, {0, told, errs.Exists}, {0, original, nil}}, place: 1, named: 1},
 		"it never takes over": {steps: []step{{0, original, nil}, {time.Hour, told, errs.Exists}}, place: 1, named: 1},

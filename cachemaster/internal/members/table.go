@@ -72,6 +72,8 @@ type member struct {
 	security       *api.MemberSecurity
 	state          string // as watchers were told
 	rival          rival
+	// succeeded is the epoch of the last process that was taken to have restarted. If it goes on, noRestart is that of the other.
+	succeeded, noRestart uint64
 
 	counted traffic        // what the activity has of its counters
 	marks   [2]trafficMark // two earlier values of that, for its rates; the older first

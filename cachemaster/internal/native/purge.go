@@ -49,6 +49,12 @@ type ticks struct {
 }
 
 func (s *Service) tick(ctx context.Context, past *ticks) error {
+	if s.History.Evidence() != "" { // nobody can renew, so the leases begin anew afterwards, as under a new leader
+		s.leases.forget()
+		s.use.setCensus(nil)
+		*past = ticks{}
+		return nil
+	}
 	counters := past.counters[:]
 	var c census
 	var restored bool

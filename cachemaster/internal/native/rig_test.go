@@ -63,6 +63,7 @@ type rig struct {
 
 	client, worker, segment uint64 // two sessions, and what the second one writes to
 
+	history  history
 	reads    atomic.Int64
 	ample    atomic.Bool // the worker's space
 	applying sync.Mutex
@@ -226,10 +227,18 @@ func (r *rig) setThrough(uncover bool) error {
 	return r.command(fsm.Command{SetUFS: &fsm.SetUFS{Path: m.Path, Was: m.Changed, Options: options, Freshness: m.Freshness, TTLMillis: m.TTLMillis, Uncover: uncover}})
 }
 
-type oneHistory struct{}
+// history is the rig's guard. It has evidence while vetoed is set.
+type history struct{ vetoed atomic.Bool }
 
-func (oneHistory) UseEpochs(context.Context) error { return nil }
-func (oneHistory) Await(context.Context) error     { return nil }
+func (*history) UseEpochs(context.Context) error { return nil }
+func (*history) Await(context.Context) error     { return nil }
+
+func (h *history) Evidence() string {
+	if h.vetoed.Load() {
+		return "a worker has seen more"
+	}
+	return ""
+}
 
 // elect begins a term. The leader keeps the cache of an earlier one, if that is given.
 func (r *rig) elect(earlier *leader) {
@@ -243,7 +252,7 @@ func (r *rig) elect(earlier *leader) {
 		stores := namespace.NewStores(ufs.Registry{"s3": open, "file": open}, nil, nil, log)
 		s := New(Deps{
 			Raft: l, Store: r, Members: members.NewTable(members.Config{}, time.Now, r.store.State, blockmap.New(time.Now)),
-			Stored: func(string) {}, Invalidations: noHolders{}, History: oneHistory{}, Clock: await.SystemClock{}, Log: log,
+			Stored: func(string) {}, Invalidations: noHolders{}, History: &r.history, Clock: await.SystemClock{}, Log: log,
 			Namespace: namespace.New(namespace.DefaultConfig(), time.Now, r.store.State, stores), Stores: stores,
 			DirTime:    func(f *namespace.File) (time.Time, error) { return f.Info.MTime, nil },
 			UseIfKnown: func(context.Context, string) error { return r.noRounds },

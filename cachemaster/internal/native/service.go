@@ -47,6 +47,7 @@ type Invalidations interface {
 type History interface {
 	UseEpochs(context.Context) error
 	Await(context.Context) error
+	Evidence() string
 }
 
 // Deps is what a service is given.

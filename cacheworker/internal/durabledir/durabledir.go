@@ -60,16 +60,16 @@ type Dir struct {
 }
 
 // Open reads where the directory was, and notes where it is unless its disk is missing.
-func Open(cfg Config) (*Dir, error) {
+func Open(cfg Config) *Dir {
 	cfg.Path = cmp.Or(cfg.Path, filepath.Join(cfg.DataDir, defaultName))
 	d := &Dir{cfg: cfg}
 	if err := statefile.Read("read the place of durable_dir", d.file(), func(b []byte) error { return json.Unmarshal(b, &d.last) }); err != nil {
-		return nil, err
+		cfg.Log.Warn("this worker cannot tell whether the disk of durable_dir is mounted", "err", err)
 	}
 	if err := d.CheckMounted(); err != nil {
 		cfg.Log.Warn("this worker takes no replicas", "err", err)
 	}
-	return d, nil
+	return d
 }
 
 func (d *Dir) file() string { return filepath.Join(d.cfg.DataDir, placeFile) }

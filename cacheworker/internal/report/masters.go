@@ -87,11 +87,7 @@ type link struct {
 // New returns the configured masters and those that the last run saved. It calls none of
 // them.
 func New(cfg Config, w Worker) (*Masters, error) {
-	st, err := loadStanding(cfg.DataDir)
-	if err != nil {
-		return nil, err
-	}
-	m := &Masters{cfg: cfg, worker: w, standing: st, news: make(chan struct{}, 1), name: filepath.Join(cfg.DataDir, mastersFile)}
+	m := &Masters{cfg: cfg, worker: w, standing: loadStanding(cfg.DataDir, cfg.Log), news: make(chan struct{}, 1), name: filepath.Join(cfg.DataDir, mastersFile)}
 	if err := statefile.Read("read the masters", m.name, func(b []byte) error { return json.Unmarshal(b, &m.saved) }); err != nil {
 		return nil, err
 	}

@@ -3,6 +3,7 @@ package report
 import (
 	"context"
 	"errors"
+	"log/slog"
 	"path/filepath"
 	"sync"
 
@@ -21,7 +22,8 @@ const historyFile = "history.json"
 
 // errOldRelease is the refusal of masters that cannot have written the worker's mark.
 var errOldRelease error = errs.E(errs.Stale, "", "", errors.New("the masters have started from an old image: they run a release without epochs, and this worker has seen one")).
-	WithHint("start the newer release on their newest directories; if those are lost, run its `millrace masters recover`")
+	WithHint("start the newer release on their newest directories; if those are lost, run its `millrace masters recover`. " +
+		"After a deliberate rollback, remove " + historyFile + " from the worker's data directory")
 
 // standing is whether the worker may act for its masters. It keeps the last mark that a leader has
 // given of its state, and what the leader has said against the worker. It is safe for concurrent use.
@@ -35,12 +37,16 @@ type standing struct {
 	duplicate error            // for good, lest a clone take over when the original restarts
 }
 
-func loadStanding(dataDir string) (*standing, error) {
-	s := &standing{name: filepath.Join(dataDir, historyFile), seen: &api.HistoryMark{}}
-	s.saved = s.seen
-	return s, statefile.Read("read the masters' history", s.name, func(b []byte) error {
-		return protojson.UnmarshalOptions{DiscardUnknown: true}.Unmarshal(b, s.seen)
-	})
+// loadStanding does without a mark that cannot be read: the other workers have theirs.
+func loadStanding(dataDir string, log *slog.Logger) *standing {
+	name, seen := filepath.Join(dataDir, historyFile), &api.HistoryMark{}
+	if err := statefile.Read("read the masters' history", name, func(b []byte) error {
+		return protojson.UnmarshalOptions{DiscardUnknown: true}.Unmarshal(b, seen)
+	}); err != nil {
+		log.Warn("this worker cannot tell whether its masters have started from an old image", "err", err)
+		seen.Reset()
+	}
+	return &standing{name: name, saved: seen, seen: seen}
 }
 
 func (s *standing) mark() *api.HistoryMark {
@@ -111,7 +117,7 @@ func (m *Masters) Refusal() error {
 	}
 	links, old := m.links(), 0
 	for _, l := range links {
-		if l.reporter.predatesEpochs.Load() {
+		if l.reporter.predatesEpochs.Load() && l.reporter.inContact.Load() {
 			old++
 		}
 	}

@@ -3,6 +3,9 @@ package report
 import (
 	"context"
 	"errors"
+	"log/slog"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -59,6 +62,23 @@ func TestMastersFromAnOldImage(t *testing.T) {
 			m.Set(func() { m.Refuses, m.Mark = nil, &api.HistoryMark{Epoch: 8, Index: 20} })
 			must.Eventually(t, "the right masters are obeyed", func() bool { return r.masters.Refusal() == nil })
 		})
+	}
+}
+
+// After a recovery, the masters of the old release stay down.
+func TestAnOldReleaseCountsWhileItAnswers(t *testing.T) {
+	r, m := marked(t)
+	m.Set(func() { m.Down, m.Mark = false, nil })
+	r.refuses(t, errs.Stale)
+	m.Set(func() { m.Down = true })
+	must.Eventually(t, "the refusal ends", func() bool { return r.masters.Refusal() == nil })
+}
+
+func TestADamagedMarkIsNone(t *testing.T) {
+	dir := t.TempDir()
+	must.OK(t, os.WriteFile(filepath.Join(dir, historyFile), []byte(`{"index": "9", "epo`), 0o600))
+	if seen := loadStanding(dir, slog.New(slog.DiscardHandler)).mark(); seen.GetIndex() != 0 {
+		t.Errorf("the mark is %v", seen)
 	}
 }
 
