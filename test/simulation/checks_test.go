@@ -279,6 +279,9 @@ func (w *world) health(segments map[uint64]*api.TreeSegment) *api.NativeHealth {
 		for _, r := range s.GetReplicas() {
 			k := cmp.Or(byWorker[r.GetWorker()], &api.WorkerReplicas{})
 			k.Replicas, k.Bytes, v.StoredBytes = k.GetReplicas()+1, k.GetBytes()+r.GetLength(), v.GetStoredBytes()+r.GetLength()
+			if r.GetDamaged() {
+				k.BadReplicas++
+			}
 		}
 	}
 	return all
