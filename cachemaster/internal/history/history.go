@@ -106,7 +106,7 @@ func (g *Guard) UseEpochs(ctx context.Context) error {
 	}
 	defer g.beginning.Unlock()
 	if g.hasEpochs() || g.UseIfKnown(ctx, feature.Epochs) != nil {
-		return nil //nolint:nilerr // the cluster works without them
+		return nil // the cluster works without them
 	}
 	return g.Raft.BeginEpoch(ctx)
 }
