@@ -13,11 +13,10 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/google/renameio/v2"
-
 	"millrace/api"
 	"millrace/cacheworker/internal/mounttable"
 	"millrace/cacheworker/internal/placement"
+	"millrace/cacheworker/internal/statefile"
 	"millrace/internal/errs"
 	"millrace/rule"
 	"millrace/tier"
@@ -144,10 +143,7 @@ func (t *ruleTable) save() error {
 	if k == t.saved || k.Version == 0 {
 		return nil
 	}
-	b, err := json.Marshal(k)
-	if err == nil {
-		err = renameio.WriteFile(t.name, append(b, '\n'), 0o600)
-	}
+	err := statefile.WriteJSON(t.name, k)
 	if err == nil {
 		t.saved = k
 	}

@@ -17,7 +17,6 @@ import (
 	"path/filepath"
 	"sync"
 
-	"github.com/google/renameio/v2"
 	"golang.org/x/sys/unix"
 
 	"millrace/cacheworker/internal/statefile"
@@ -153,11 +152,7 @@ func (d *Dir) record(now place) {
 		return
 	}
 	d.last = now
-	b, err := json.Marshal(now)
-	if err == nil {
-		err = renameio.WriteFile(d.file(), append(b, '\n'), 0o600)
-	}
-	if err != nil {
+	if err := statefile.WriteJSON(d.file(), now); err != nil {
 		d.cfg.Log.Warn("after a restart, this worker may not notice that the disk of durable_dir is missing", "err", err)
 	}
 }

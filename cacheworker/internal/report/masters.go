@@ -22,7 +22,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/google/renameio/v2"
 	"google.golang.org/grpc"
 
 	"millrace/api"
@@ -121,11 +120,7 @@ func (m *Masters) save(group []*api.MasterAddress) {
 	if len(addrs) == 0 || slices.Equal(addrs, m.saved) {
 		return
 	}
-	b, err := json.Marshal(addrs)
-	if err == nil {
-		err = renameio.WriteFile(m.name, append(b, '\n'), 0o600)
-	}
-	if err != nil {
+	if err := statefile.WriteJSON(m.name, addrs); err != nil {
 		m.cfg.Log.Warn("saving the masters' addresses", "err", err)
 		return
 	}

@@ -1,10 +1,13 @@
-// Package statefile reads the small files that a worker keeps in its data directory.
+// Package statefile reads and writes the small files that a worker keeps in its data directory.
 package statefile
 
 import (
+	"encoding/json"
 	"errors"
 	"io/fs"
 	"os"
+
+	"github.com/google/renameio/v2"
 
 	"millrace/internal/errs"
 )
@@ -23,4 +26,13 @@ func Read(op, name string, decode func([]byte) error) error {
 		return errs.E(errs.Corrupt, op, name, err)
 	}
 	return nil
+}
+
+// WriteJSON replaces a file atomically by one line of JSON.
+func WriteJSON(name string, v any) error {
+	b, err := json.Marshal(v)
+	if err != nil {
+		return err
+	}
+	return renameio.WriteFile(name, append(b, '\n'), 0o600)
 }
