@@ -21,6 +21,206 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+type CheckStateRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Index         uint64                 `protobuf:"varint,1,opt,name=index,proto3" json:"index,omitempty"` // of the checkpoint
+	Scrub         bool                   `protobuf:"varint,2,opt,name=scrub,proto3" json:"scrub,omitempty"` // also read all of the master's files
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CheckStateRequest) Reset() {
+	*x = CheckStateRequest{}
+	mi := &file_group_proto_msgTypes[0]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CheckStateRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CheckStateRequest) ProtoMessage() {}
+
+func (x *CheckStateRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_group_proto_msgTypes[0]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CheckStateRequest.ProtoReflect.Descriptor instead.
+func (*CheckStateRequest) Descriptor() ([]byte, []int) {
+	return file_group_proto_rawDescGZIP(), []int{0}
+}
+
+func (x *CheckStateRequest) GetIndex() uint64 {
+	if x != nil {
+		return x.Index
+	}
+	return 0
+}
+
+func (x *CheckStateRequest) GetScrub() bool {
+	if x != nil {
+		return x.Scrub
+	}
+	return false
+}
+
+type CheckStateReply struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Hash          uint64                 `protobuf:"fixed64,1,opt,name=hash,proto3" json:"hash,omitempty"`
+	Version       string                 `protobuf:"bytes,2,opt,name=version,proto3" json:"version,omitempty"` // of its program
+	Damage        string                 `protobuf:"bytes,3,opt,name=damage,proto3" json:"damage,omitempty"`   // what the scrub has found; empty: nothing
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CheckStateReply) Reset() {
+	*x = CheckStateReply{}
+	mi := &file_group_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CheckStateReply) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CheckStateReply) ProtoMessage() {}
+
+func (x *CheckStateReply) ProtoReflect() protoreflect.Message {
+	mi := &file_group_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CheckStateReply.ProtoReflect.Descriptor instead.
+func (*CheckStateReply) Descriptor() ([]byte, []int) {
+	return file_group_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *CheckStateReply) GetHash() uint64 {
+	if x != nil {
+		return x.Hash
+	}
+	return 0
+}
+
+func (x *CheckStateReply) GetVersion() string {
+	if x != nil {
+		return x.Version
+	}
+	return ""
+}
+
+func (x *CheckStateReply) GetDamage() string {
+	if x != nil {
+		return x.Damage
+	}
+	return ""
+}
+
+type RejectStateRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Index         uint64                 `protobuf:"varint,1,opt,name=index,proto3" json:"index,omitempty"` // of the checkpoint
+	Cause         string                 `protobuf:"bytes,2,opt,name=cause,proto3" json:"cause,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RejectStateRequest) Reset() {
+	*x = RejectStateRequest{}
+	mi := &file_group_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RejectStateRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RejectStateRequest) ProtoMessage() {}
+
+func (x *RejectStateRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_group_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RejectStateRequest.ProtoReflect.Descriptor instead.
+func (*RejectStateRequest) Descriptor() ([]byte, []int) {
+	return file_group_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *RejectStateRequest) GetIndex() uint64 {
+	if x != nil {
+		return x.Index
+	}
+	return 0
+}
+
+func (x *RejectStateRequest) GetCause() string {
+	if x != nil {
+		return x.Cause
+	}
+	return ""
+}
+
+type RejectStateReply struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RejectStateReply) Reset() {
+	*x = RejectStateReply{}
+	mi := &file_group_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RejectStateReply) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RejectStateReply) ProtoMessage() {}
+
+func (x *RejectStateReply) ProtoReflect() protoreflect.Message {
+	mi := &file_group_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RejectStateReply.ProtoReflect.Descriptor instead.
+func (*RejectStateReply) Descriptor() ([]byte, []int) {
+	return file_group_proto_rawDescGZIP(), []int{3}
+}
+
 type FoundRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`     // of the master that asks
@@ -31,7 +231,7 @@ type FoundRequest struct {
 
 func (x *FoundRequest) Reset() {
 	*x = FoundRequest{}
-	mi := &file_group_proto_msgTypes[0]
+	mi := &file_group_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -43,7 +243,7 @@ func (x *FoundRequest) String() string {
 func (*FoundRequest) ProtoMessage() {}
 
 func (x *FoundRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_group_proto_msgTypes[0]
+	mi := &file_group_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -56,7 +256,7 @@ func (x *FoundRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FoundRequest.ProtoReflect.Descriptor instead.
 func (*FoundRequest) Descriptor() ([]byte, []int) {
-	return file_group_proto_rawDescGZIP(), []int{0}
+	return file_group_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *FoundRequest) GetId() string {
@@ -87,7 +287,7 @@ type FoundReply struct {
 
 func (x *FoundReply) Reset() {
 	*x = FoundReply{}
-	mi := &file_group_proto_msgTypes[1]
+	mi := &file_group_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -99,7 +299,7 @@ func (x *FoundReply) String() string {
 func (*FoundReply) ProtoMessage() {}
 
 func (x *FoundReply) ProtoReflect() protoreflect.Message {
-	mi := &file_group_proto_msgTypes[1]
+	mi := &file_group_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -112,7 +312,7 @@ func (x *FoundReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FoundReply.ProtoReflect.Descriptor instead.
 func (*FoundReply) Descriptor() ([]byte, []int) {
-	return file_group_proto_rawDescGZIP(), []int{1}
+	return file_group_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *FoundReply) GetId() string {
@@ -150,8 +350,9 @@ type AnnounceRequest struct {
 	Http          string                 `protobuf:"bytes,3,opt,name=http,proto3" json:"http,omitempty"`
 	Raft          string                 `protobuf:"bytes,4,opt,name=raft,proto3" json:"raft,omitempty"`
 	AppliedIndex  uint64                 `protobuf:"varint,5,opt,name=applied_index,json=appliedIndex,proto3" json:"applied_index,omitempty"`
-	Empty         bool                   `protobuf:"varint,6,opt,name=empty,proto3" json:"empty,omitempty"` // its disk is, and it does not take part yet
-	Build         *Build                 `protobuf:"bytes,7,opt,name=build,proto3" json:"build,omitempty"`  // absent: an older one
+	Empty         bool                   `protobuf:"varint,6,opt,name=empty,proto3" json:"empty,omitempty"`  // its disk is, and it does not take part yet
+	Build         *Build                 `protobuf:"bytes,7,opt,name=build,proto3" json:"build,omitempty"`   // absent: an older one
+	Damage        string                 `protobuf:"bytes,8,opt,name=damage,proto3" json:"damage,omitempty"` // why it is being rebuilt; empty if it is not
 	Security      *MemberSecurity        `protobuf:"bytes,90,opt,name=security,proto3" json:"security,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -159,7 +360,7 @@ type AnnounceRequest struct {
 
 func (x *AnnounceRequest) Reset() {
 	*x = AnnounceRequest{}
-	mi := &file_group_proto_msgTypes[2]
+	mi := &file_group_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -171,7 +372,7 @@ func (x *AnnounceRequest) String() string {
 func (*AnnounceRequest) ProtoMessage() {}
 
 func (x *AnnounceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_group_proto_msgTypes[2]
+	mi := &file_group_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -184,7 +385,7 @@ func (x *AnnounceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AnnounceRequest.ProtoReflect.Descriptor instead.
 func (*AnnounceRequest) Descriptor() ([]byte, []int) {
-	return file_group_proto_rawDescGZIP(), []int{2}
+	return file_group_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *AnnounceRequest) GetId() string {
@@ -236,6 +437,13 @@ func (x *AnnounceRequest) GetBuild() *Build {
 	return nil
 }
 
+func (x *AnnounceRequest) GetDamage() string {
+	if x != nil {
+		return x.Damage
+	}
+	return ""
+}
+
 func (x *AnnounceRequest) GetSecurity() *MemberSecurity {
 	if x != nil {
 		return x.Security
@@ -251,18 +459,19 @@ type AnnounceReply struct {
 	Versions map[string]string `protobuf:"bytes,2,rep,name=versions,proto3" json:"versions,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	// builds are what the masters announced last, by ID, also those that are away.
 	// Empty: the leader is an older one.
-	Builds        map[string]*Build `protobuf:"bytes,3,rep,name=builds,proto3" json:"builds,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	UfsTroubles   []*UFSTrouble     `protobuf:"bytes,30,rep,name=ufs_troubles,json=ufsTroubles,proto3" json:"ufs_troubles,omitempty"` // of the leader, which asks the under-stores
-	Security      []*MemberSecurity `protobuf:"bytes,90,rep,name=security,proto3" json:"security,omitempty"`                          // of all masters
-	Native        *NativeHealth     `protobuf:"bytes,100,opt,name=native,proto3" json:"native,omitempty"`
-	OldImage      string            `protobuf:"bytes,4,opt,name=old_image,json=oldImage,proto3" json:"old_image,omitempty"` // as in StatusReply
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Builds         map[string]*Build `protobuf:"bytes,3,rep,name=builds,proto3" json:"builds,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	UfsTroubles    []*UFSTrouble     `protobuf:"bytes,30,rep,name=ufs_troubles,json=ufsTroubles,proto3" json:"ufs_troubles,omitempty"` // of the leader, which asks the under-stores
+	Security       []*MemberSecurity `protobuf:"bytes,90,rep,name=security,proto3" json:"security,omitempty"`                          // of all masters
+	Native         *NativeHealth     `protobuf:"bytes,100,opt,name=native,proto3" json:"native,omitempty"`
+	OldImage       string            `protobuf:"bytes,4,opt,name=old_image,json=oldImage,proto3" json:"old_image,omitempty"`                                                                                             // as in StatusReply
+	DamagedMasters map[string]string `protobuf:"bytes,5,rep,name=damaged_masters,json=damagedMasters,proto3" json:"damaged_masters,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"` // as in StatusReply
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *AnnounceReply) Reset() {
 	*x = AnnounceReply{}
-	mi := &file_group_proto_msgTypes[3]
+	mi := &file_group_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -274,7 +483,7 @@ func (x *AnnounceReply) String() string {
 func (*AnnounceReply) ProtoMessage() {}
 
 func (x *AnnounceReply) ProtoReflect() protoreflect.Message {
-	mi := &file_group_proto_msgTypes[3]
+	mi := &file_group_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -287,7 +496,7 @@ func (x *AnnounceReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AnnounceReply.ProtoReflect.Descriptor instead.
 func (*AnnounceReply) Descriptor() ([]byte, []int) {
-	return file_group_proto_rawDescGZIP(), []int{3}
+	return file_group_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *AnnounceReply) GetMember() bool {
@@ -339,6 +548,13 @@ func (x *AnnounceReply) GetOldImage() string {
 	return ""
 }
 
+func (x *AnnounceReply) GetDamagedMasters() map[string]string {
+	if x != nil {
+		return x.DamagedMasters
+	}
+	return nil
+}
+
 type LeaderRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -347,7 +563,7 @@ type LeaderRequest struct {
 
 func (x *LeaderRequest) Reset() {
 	*x = LeaderRequest{}
-	mi := &file_group_proto_msgTypes[4]
+	mi := &file_group_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -359,7 +575,7 @@ func (x *LeaderRequest) String() string {
 func (*LeaderRequest) ProtoMessage() {}
 
 func (x *LeaderRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_group_proto_msgTypes[4]
+	mi := &file_group_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -372,7 +588,7 @@ func (x *LeaderRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaderRequest.ProtoReflect.Descriptor instead.
 func (*LeaderRequest) Descriptor() ([]byte, []int) {
-	return file_group_proto_rawDescGZIP(), []int{4}
+	return file_group_proto_rawDescGZIP(), []int{8}
 }
 
 type LeaderReply struct {
@@ -390,7 +606,7 @@ type LeaderReply struct {
 
 func (x *LeaderReply) Reset() {
 	*x = LeaderReply{}
-	mi := &file_group_proto_msgTypes[5]
+	mi := &file_group_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -402,7 +618,7 @@ func (x *LeaderReply) String() string {
 func (*LeaderReply) ProtoMessage() {}
 
 func (x *LeaderReply) ProtoReflect() protoreflect.Message {
-	mi := &file_group_proto_msgTypes[5]
+	mi := &file_group_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -415,7 +631,7 @@ func (x *LeaderReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaderReply.ProtoReflect.Descriptor instead.
 func (*LeaderReply) Descriptor() ([]byte, []int) {
-	return file_group_proto_rawDescGZIP(), []int{5}
+	return file_group_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *LeaderReply) GetId() string {
@@ -461,7 +677,7 @@ type ListMastersRequest struct {
 
 func (x *ListMastersRequest) Reset() {
 	*x = ListMastersRequest{}
-	mi := &file_group_proto_msgTypes[6]
+	mi := &file_group_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -473,7 +689,7 @@ func (x *ListMastersRequest) String() string {
 func (*ListMastersRequest) ProtoMessage() {}
 
 func (x *ListMastersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_group_proto_msgTypes[6]
+	mi := &file_group_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -486,7 +702,7 @@ func (x *ListMastersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMastersRequest.ProtoReflect.Descriptor instead.
 func (*ListMastersRequest) Descriptor() ([]byte, []int) {
-	return file_group_proto_rawDescGZIP(), []int{6}
+	return file_group_proto_rawDescGZIP(), []int{10}
 }
 
 // GroupMember is a master of the group, or one that waits to be added.
@@ -496,7 +712,8 @@ type GroupMember struct {
 	Address string                 `protobuf:"bytes,2,opt,name=address,proto3" json:"address,omitempty"` // gRPC; empty: it was never heard of
 	Raft    string                 `protobuf:"bytes,3,opt,name=raft,proto3" json:"raft,omitempty"`
 	// "leader", "follower", "silent" (not heard of for 3 s), "empty" (its disk
-	// is, though the group counts on it: remove and add it), "joining" (it
+	// is, though the group counts on it: remove and add it), "damaged" (it is
+	// about to remove and add itself), "joining" (it
 	// catches up and has no vote yet), "waiting" (to be added)
 	State         string `protobuf:"bytes,4,opt,name=state,proto3" json:"state,omitempty"`
 	AppliedIndex  uint64 `protobuf:"varint,5,opt,name=applied_index,json=appliedIndex,proto3" json:"applied_index,omitempty"`
@@ -507,7 +724,7 @@ type GroupMember struct {
 
 func (x *GroupMember) Reset() {
 	*x = GroupMember{}
-	mi := &file_group_proto_msgTypes[7]
+	mi := &file_group_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -519,7 +736,7 @@ func (x *GroupMember) String() string {
 func (*GroupMember) ProtoMessage() {}
 
 func (x *GroupMember) ProtoReflect() protoreflect.Message {
-	mi := &file_group_proto_msgTypes[7]
+	mi := &file_group_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -532,7 +749,7 @@ func (x *GroupMember) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GroupMember.ProtoReflect.Descriptor instead.
 func (*GroupMember) Descriptor() ([]byte, []int) {
-	return file_group_proto_rawDescGZIP(), []int{7}
+	return file_group_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *GroupMember) GetId() string {
@@ -586,7 +803,7 @@ type ListMastersReply struct {
 
 func (x *ListMastersReply) Reset() {
 	*x = ListMastersReply{}
-	mi := &file_group_proto_msgTypes[8]
+	mi := &file_group_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -598,7 +815,7 @@ func (x *ListMastersReply) String() string {
 func (*ListMastersReply) ProtoMessage() {}
 
 func (x *ListMastersReply) ProtoReflect() protoreflect.Message {
-	mi := &file_group_proto_msgTypes[8]
+	mi := &file_group_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -611,7 +828,7 @@ func (x *ListMastersReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMastersReply.ProtoReflect.Descriptor instead.
 func (*ListMastersReply) Descriptor() ([]byte, []int) {
-	return file_group_proto_rawDescGZIP(), []int{8}
+	return file_group_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *ListMastersReply) GetMasters() []*GroupMember {
@@ -630,7 +847,7 @@ type AddMasterRequest struct {
 
 func (x *AddMasterRequest) Reset() {
 	*x = AddMasterRequest{}
-	mi := &file_group_proto_msgTypes[9]
+	mi := &file_group_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -642,7 +859,7 @@ func (x *AddMasterRequest) String() string {
 func (*AddMasterRequest) ProtoMessage() {}
 
 func (x *AddMasterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_group_proto_msgTypes[9]
+	mi := &file_group_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -655,7 +872,7 @@ func (x *AddMasterRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddMasterRequest.ProtoReflect.Descriptor instead.
 func (*AddMasterRequest) Descriptor() ([]byte, []int) {
-	return file_group_proto_rawDescGZIP(), []int{9}
+	return file_group_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *AddMasterRequest) GetId() string {
@@ -673,7 +890,7 @@ type AddMasterReply struct {
 
 func (x *AddMasterReply) Reset() {
 	*x = AddMasterReply{}
-	mi := &file_group_proto_msgTypes[10]
+	mi := &file_group_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -685,7 +902,7 @@ func (x *AddMasterReply) String() string {
 func (*AddMasterReply) ProtoMessage() {}
 
 func (x *AddMasterReply) ProtoReflect() protoreflect.Message {
-	mi := &file_group_proto_msgTypes[10]
+	mi := &file_group_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -698,7 +915,7 @@ func (x *AddMasterReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddMasterReply.ProtoReflect.Descriptor instead.
 func (*AddMasterReply) Descriptor() ([]byte, []int) {
-	return file_group_proto_rawDescGZIP(), []int{10}
+	return file_group_proto_rawDescGZIP(), []int{14}
 }
 
 type RemoveMasterRequest struct {
@@ -710,7 +927,7 @@ type RemoveMasterRequest struct {
 
 func (x *RemoveMasterRequest) Reset() {
 	*x = RemoveMasterRequest{}
-	mi := &file_group_proto_msgTypes[11]
+	mi := &file_group_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -722,7 +939,7 @@ func (x *RemoveMasterRequest) String() string {
 func (*RemoveMasterRequest) ProtoMessage() {}
 
 func (x *RemoveMasterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_group_proto_msgTypes[11]
+	mi := &file_group_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -735,7 +952,7 @@ func (x *RemoveMasterRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveMasterRequest.ProtoReflect.Descriptor instead.
 func (*RemoveMasterRequest) Descriptor() ([]byte, []int) {
-	return file_group_proto_rawDescGZIP(), []int{11}
+	return file_group_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *RemoveMasterRequest) GetId() string {
@@ -753,7 +970,7 @@ type RemoveMasterReply struct {
 
 func (x *RemoveMasterReply) Reset() {
 	*x = RemoveMasterReply{}
-	mi := &file_group_proto_msgTypes[12]
+	mi := &file_group_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -765,7 +982,7 @@ func (x *RemoveMasterReply) String() string {
 func (*RemoveMasterReply) ProtoMessage() {}
 
 func (x *RemoveMasterReply) ProtoReflect() protoreflect.Message {
-	mi := &file_group_proto_msgTypes[12]
+	mi := &file_group_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -778,7 +995,7 @@ func (x *RemoveMasterReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveMasterReply.ProtoReflect.Descriptor instead.
 func (*RemoveMasterReply) Descriptor() ([]byte, []int) {
-	return file_group_proto_rawDescGZIP(), []int{12}
+	return file_group_proto_rawDescGZIP(), []int{16}
 }
 
 type TransferLeadershipRequest struct {
@@ -790,7 +1007,7 @@ type TransferLeadershipRequest struct {
 
 func (x *TransferLeadershipRequest) Reset() {
 	*x = TransferLeadershipRequest{}
-	mi := &file_group_proto_msgTypes[13]
+	mi := &file_group_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -802,7 +1019,7 @@ func (x *TransferLeadershipRequest) String() string {
 func (*TransferLeadershipRequest) ProtoMessage() {}
 
 func (x *TransferLeadershipRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_group_proto_msgTypes[13]
+	mi := &file_group_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -815,7 +1032,7 @@ func (x *TransferLeadershipRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferLeadershipRequest.ProtoReflect.Descriptor instead.
 func (*TransferLeadershipRequest) Descriptor() ([]byte, []int) {
-	return file_group_proto_rawDescGZIP(), []int{13}
+	return file_group_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *TransferLeadershipRequest) GetId() string {
@@ -833,7 +1050,7 @@ type TransferLeadershipReply struct {
 
 func (x *TransferLeadershipReply) Reset() {
 	*x = TransferLeadershipReply{}
-	mi := &file_group_proto_msgTypes[14]
+	mi := &file_group_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -845,7 +1062,7 @@ func (x *TransferLeadershipReply) String() string {
 func (*TransferLeadershipReply) ProtoMessage() {}
 
 func (x *TransferLeadershipReply) ProtoReflect() protoreflect.Message {
-	mi := &file_group_proto_msgTypes[14]
+	mi := &file_group_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -858,7 +1075,7 @@ func (x *TransferLeadershipReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferLeadershipReply.ProtoReflect.Descriptor instead.
 func (*TransferLeadershipReply) Descriptor() ([]byte, []int) {
-	return file_group_proto_rawDescGZIP(), []int{14}
+	return file_group_proto_rawDescGZIP(), []int{18}
 }
 
 type BackupRequest struct {
@@ -869,7 +1086,7 @@ type BackupRequest struct {
 
 func (x *BackupRequest) Reset() {
 	*x = BackupRequest{}
-	mi := &file_group_proto_msgTypes[15]
+	mi := &file_group_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -881,7 +1098,7 @@ func (x *BackupRequest) String() string {
 func (*BackupRequest) ProtoMessage() {}
 
 func (x *BackupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_group_proto_msgTypes[15]
+	mi := &file_group_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -894,7 +1111,7 @@ func (x *BackupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupRequest.ProtoReflect.Descriptor instead.
 func (*BackupRequest) Descriptor() ([]byte, []int) {
-	return file_group_proto_rawDescGZIP(), []int{15}
+	return file_group_proto_rawDescGZIP(), []int{19}
 }
 
 type BackupReply struct {
@@ -907,7 +1124,7 @@ type BackupReply struct {
 
 func (x *BackupReply) Reset() {
 	*x = BackupReply{}
-	mi := &file_group_proto_msgTypes[16]
+	mi := &file_group_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -919,7 +1136,7 @@ func (x *BackupReply) String() string {
 func (*BackupReply) ProtoMessage() {}
 
 func (x *BackupReply) ProtoReflect() protoreflect.Message {
-	mi := &file_group_proto_msgTypes[16]
+	mi := &file_group_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -932,7 +1149,7 @@ func (x *BackupReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupReply.ProtoReflect.Descriptor instead.
 func (*BackupReply) Descriptor() ([]byte, []int) {
-	return file_group_proto_rawDescGZIP(), []int{16}
+	return file_group_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *BackupReply) GetData() []byte {
@@ -961,7 +1178,7 @@ type BackupEnd struct {
 
 func (x *BackupEnd) Reset() {
 	*x = BackupEnd{}
-	mi := &file_group_proto_msgTypes[17]
+	mi := &file_group_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -973,7 +1190,7 @@ func (x *BackupEnd) String() string {
 func (*BackupEnd) ProtoMessage() {}
 
 func (x *BackupEnd) ProtoReflect() protoreflect.Message {
-	mi := &file_group_proto_msgTypes[17]
+	mi := &file_group_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -986,7 +1203,7 @@ func (x *BackupEnd) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupEnd.ProtoReflect.Descriptor instead.
 func (*BackupEnd) Descriptor() ([]byte, []int) {
-	return file_group_proto_rawDescGZIP(), []int{17}
+	return file_group_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *BackupEnd) GetSha256() []byte {
@@ -1021,7 +1238,18 @@ var File_group_proto protoreflect.FileDescriptor
 
 const file_group_proto_rawDesc = "" +
 	"\n" +
-	"\vgroup.proto\x12\vmillrace.v1\x1a\faccess.proto\x1a\fcommon.proto\x1a\fhealth.proto\"2\n" +
+	"\vgroup.proto\x12\vmillrace.v1\x1a\faccess.proto\x1a\fcommon.proto\x1a\fhealth.proto\"?\n" +
+	"\x11CheckStateRequest\x12\x14\n" +
+	"\x05index\x18\x01 \x01(\x04R\x05index\x12\x14\n" +
+	"\x05scrub\x18\x02 \x01(\bR\x05scrub\"W\n" +
+	"\x0fCheckStateReply\x12\x12\n" +
+	"\x04hash\x18\x01 \x01(\x06R\x04hash\x12\x18\n" +
+	"\aversion\x18\x02 \x01(\tR\aversion\x12\x16\n" +
+	"\x06damage\x18\x03 \x01(\tR\x06damage\"@\n" +
+	"\x12RejectStateRequest\x12\x14\n" +
+	"\x05index\x18\x01 \x01(\x04R\x05index\x12\x14\n" +
+	"\x05cause\x18\x02 \x01(\tR\x05cause\"\x12\n" +
+	"\x10RejectStateReply\"2\n" +
 	"\fFoundRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04disk\x18\x02 \x01(\tR\x04disk\"`\n" +
@@ -1030,7 +1258,7 @@ const file_group_proto_rawDesc = "" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04disk\x18\x02 \x01(\tR\x04disk\x12\x18\n" +
 	"\afounded\x18\x03 \x01(\bR\afounded\x12\x14\n" +
-	"\x05known\x18\x04 \x01(\bR\x05known\"\xfb\x01\n" +
+	"\x05known\x18\x04 \x01(\bR\x05known\"\x93\x02\n" +
 	"\x0fAnnounceRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04grpc\x18\x02 \x01(\tR\x04grpc\x12\x12\n" +
@@ -1038,8 +1266,9 @@ const file_group_proto_rawDesc = "" +
 	"\x04raft\x18\x04 \x01(\tR\x04raft\x12#\n" +
 	"\rapplied_index\x18\x05 \x01(\x04R\fappliedIndex\x12\x14\n" +
 	"\x05empty\x18\x06 \x01(\bR\x05empty\x12(\n" +
-	"\x05build\x18\a \x01(\v2\x12.millrace.v1.BuildR\x05build\x127\n" +
-	"\bsecurity\x18Z \x01(\v2\x1b.millrace.v1.MemberSecurityR\bsecurity\"\xfe\x03\n" +
+	"\x05build\x18\a \x01(\v2\x12.millrace.v1.BuildR\x05build\x12\x16\n" +
+	"\x06damage\x18\b \x01(\tR\x06damage\x127\n" +
+	"\bsecurity\x18Z \x01(\v2\x1b.millrace.v1.MemberSecurityR\bsecurity\"\x9a\x05\n" +
 	"\rAnnounceReply\x12\x16\n" +
 	"\x06member\x18\x01 \x01(\bR\x06member\x12D\n" +
 	"\bversions\x18\x02 \x03(\v2(.millrace.v1.AnnounceReply.VersionsEntryR\bversions\x12>\n" +
@@ -1047,13 +1276,17 @@ const file_group_proto_rawDesc = "" +
 	"\fufs_troubles\x18\x1e \x03(\v2\x17.millrace.v1.UFSTroubleR\vufsTroubles\x127\n" +
 	"\bsecurity\x18Z \x03(\v2\x1b.millrace.v1.MemberSecurityR\bsecurity\x121\n" +
 	"\x06native\x18d \x01(\v2\x19.millrace.v1.NativeHealthR\x06native\x12\x1b\n" +
-	"\told_image\x18\x04 \x01(\tR\boldImage\x1a;\n" +
+	"\told_image\x18\x04 \x01(\tR\boldImage\x12W\n" +
+	"\x0fdamaged_masters\x18\x05 \x03(\v2..millrace.v1.AnnounceReply.DamagedMastersEntryR\x0edamagedMasters\x1a;\n" +
 	"\rVersionsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1aM\n" +
 	"\vBuildsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12(\n" +
-	"\x05value\x18\x02 \x01(\v2\x12.millrace.v1.BuildR\x05value:\x028\x01\"\x0f\n" +
+	"\x05value\x18\x02 \x01(\v2\x12.millrace.v1.BuildR\x05value:\x028\x01\x1aA\n" +
+	"\x13DamagedMastersEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x0f\n" +
 	"\rLeaderRequest\"\x8c\x01\n" +
 	"\vLeaderReply\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
@@ -1101,7 +1334,11 @@ const file_group_proto_rawDesc = "" +
 	"\tAddMaster\x12\x1d.millrace.v1.AddMasterRequest\x1a\x1b.millrace.v1.AddMasterReply\x12P\n" +
 	"\fRemoveMaster\x12 .millrace.v1.RemoveMasterRequest\x1a\x1e.millrace.v1.RemoveMasterReply\x12b\n" +
 	"\x12TransferLeadership\x12&.millrace.v1.TransferLeadershipRequest\x1a$.millrace.v1.TransferLeadershipReply\x12@\n" +
-	"\x06Backup\x12\x1a.millrace.v1.BackupRequest\x1a\x18.millrace.v1.BackupReply0\x01B\x0eZ\fmillrace/apib\x06proto3"
+	"\x06Backup\x12\x1a.millrace.v1.BackupRequest\x1a\x18.millrace.v1.BackupReply0\x012\xad\x01\n" +
+	"\x10IntegrityService\x12J\n" +
+	"\n" +
+	"CheckState\x12\x1e.millrace.v1.CheckStateRequest\x1a\x1c.millrace.v1.CheckStateReply\x12M\n" +
+	"\vRejectState\x12\x1f.millrace.v1.RejectStateRequest\x1a\x1d.millrace.v1.RejectStateReplyB\x0eZ\fmillrace/apib\x06proto3"
 
 var (
 	file_group_proto_rawDescOnce sync.Once
@@ -1115,65 +1352,75 @@ func file_group_proto_rawDescGZIP() []byte {
 	return file_group_proto_rawDescData
 }
 
-var file_group_proto_msgTypes = make([]protoimpl.MessageInfo, 20)
+var file_group_proto_msgTypes = make([]protoimpl.MessageInfo, 25)
 var file_group_proto_goTypes = []any{
-	(*FoundRequest)(nil),              // 0: millrace.v1.FoundRequest
-	(*FoundReply)(nil),                // 1: millrace.v1.FoundReply
-	(*AnnounceRequest)(nil),           // 2: millrace.v1.AnnounceRequest
-	(*AnnounceReply)(nil),             // 3: millrace.v1.AnnounceReply
-	(*LeaderRequest)(nil),             // 4: millrace.v1.LeaderRequest
-	(*LeaderReply)(nil),               // 5: millrace.v1.LeaderReply
-	(*ListMastersRequest)(nil),        // 6: millrace.v1.ListMastersRequest
-	(*GroupMember)(nil),               // 7: millrace.v1.GroupMember
-	(*ListMastersReply)(nil),          // 8: millrace.v1.ListMastersReply
-	(*AddMasterRequest)(nil),          // 9: millrace.v1.AddMasterRequest
-	(*AddMasterReply)(nil),            // 10: millrace.v1.AddMasterReply
-	(*RemoveMasterRequest)(nil),       // 11: millrace.v1.RemoveMasterRequest
-	(*RemoveMasterReply)(nil),         // 12: millrace.v1.RemoveMasterReply
-	(*TransferLeadershipRequest)(nil), // 13: millrace.v1.TransferLeadershipRequest
-	(*TransferLeadershipReply)(nil),   // 14: millrace.v1.TransferLeadershipReply
-	(*BackupRequest)(nil),             // 15: millrace.v1.BackupRequest
-	(*BackupReply)(nil),               // 16: millrace.v1.BackupReply
-	(*BackupEnd)(nil),                 // 17: millrace.v1.BackupEnd
-	nil,                               // 18: millrace.v1.AnnounceReply.VersionsEntry
-	nil,                               // 19: millrace.v1.AnnounceReply.BuildsEntry
-	(*Build)(nil),                     // 20: millrace.v1.Build
-	(*MemberSecurity)(nil),            // 21: millrace.v1.MemberSecurity
-	(*UFSTrouble)(nil),                // 22: millrace.v1.UFSTrouble
-	(*NativeHealth)(nil),              // 23: millrace.v1.NativeHealth
+	(*CheckStateRequest)(nil),         // 0: millrace.v1.CheckStateRequest
+	(*CheckStateReply)(nil),           // 1: millrace.v1.CheckStateReply
+	(*RejectStateRequest)(nil),        // 2: millrace.v1.RejectStateRequest
+	(*RejectStateReply)(nil),          // 3: millrace.v1.RejectStateReply
+	(*FoundRequest)(nil),              // 4: millrace.v1.FoundRequest
+	(*FoundReply)(nil),                // 5: millrace.v1.FoundReply
+	(*AnnounceRequest)(nil),           // 6: millrace.v1.AnnounceRequest
+	(*AnnounceReply)(nil),             // 7: millrace.v1.AnnounceReply
+	(*LeaderRequest)(nil),             // 8: millrace.v1.LeaderRequest
+	(*LeaderReply)(nil),               // 9: millrace.v1.LeaderReply
+	(*ListMastersRequest)(nil),        // 10: millrace.v1.ListMastersRequest
+	(*GroupMember)(nil),               // 11: millrace.v1.GroupMember
+	(*ListMastersReply)(nil),          // 12: millrace.v1.ListMastersReply
+	(*AddMasterRequest)(nil),          // 13: millrace.v1.AddMasterRequest
+	(*AddMasterReply)(nil),            // 14: millrace.v1.AddMasterReply
+	(*RemoveMasterRequest)(nil),       // 15: millrace.v1.RemoveMasterRequest
+	(*RemoveMasterReply)(nil),         // 16: millrace.v1.RemoveMasterReply
+	(*TransferLeadershipRequest)(nil), // 17: millrace.v1.TransferLeadershipRequest
+	(*TransferLeadershipReply)(nil),   // 18: millrace.v1.TransferLeadershipReply
+	(*BackupRequest)(nil),             // 19: millrace.v1.BackupRequest
+	(*BackupReply)(nil),               // 20: millrace.v1.BackupReply
+	(*BackupEnd)(nil),                 // 21: millrace.v1.BackupEnd
+	nil,                               // 22: millrace.v1.AnnounceReply.VersionsEntry
+	nil,                               // 23: millrace.v1.AnnounceReply.BuildsEntry
+	nil,                               // 24: millrace.v1.AnnounceReply.DamagedMastersEntry
+	(*Build)(nil),                     // 25: millrace.v1.Build
+	(*MemberSecurity)(nil),            // 26: millrace.v1.MemberSecurity
+	(*UFSTrouble)(nil),                // 27: millrace.v1.UFSTrouble
+	(*NativeHealth)(nil),              // 28: millrace.v1.NativeHealth
 }
 var file_group_proto_depIdxs = []int32{
-	20, // 0: millrace.v1.AnnounceRequest.build:type_name -> millrace.v1.Build
-	21, // 1: millrace.v1.AnnounceRequest.security:type_name -> millrace.v1.MemberSecurity
-	18, // 2: millrace.v1.AnnounceReply.versions:type_name -> millrace.v1.AnnounceReply.VersionsEntry
-	19, // 3: millrace.v1.AnnounceReply.builds:type_name -> millrace.v1.AnnounceReply.BuildsEntry
-	22, // 4: millrace.v1.AnnounceReply.ufs_troubles:type_name -> millrace.v1.UFSTrouble
-	21, // 5: millrace.v1.AnnounceReply.security:type_name -> millrace.v1.MemberSecurity
-	23, // 6: millrace.v1.AnnounceReply.native:type_name -> millrace.v1.NativeHealth
-	7,  // 7: millrace.v1.ListMastersReply.masters:type_name -> millrace.v1.GroupMember
-	17, // 8: millrace.v1.BackupReply.end:type_name -> millrace.v1.BackupEnd
-	20, // 9: millrace.v1.AnnounceReply.BuildsEntry.value:type_name -> millrace.v1.Build
-	0,  // 10: millrace.v1.GroupService.Found:input_type -> millrace.v1.FoundRequest
-	2,  // 11: millrace.v1.GroupService.Announce:input_type -> millrace.v1.AnnounceRequest
-	4,  // 12: millrace.v1.GroupService.Leader:input_type -> millrace.v1.LeaderRequest
-	6,  // 13: millrace.v1.GroupService.ListMasters:input_type -> millrace.v1.ListMastersRequest
-	9,  // 14: millrace.v1.GroupService.AddMaster:input_type -> millrace.v1.AddMasterRequest
-	11, // 15: millrace.v1.GroupService.RemoveMaster:input_type -> millrace.v1.RemoveMasterRequest
-	13, // 16: millrace.v1.GroupService.TransferLeadership:input_type -> millrace.v1.TransferLeadershipRequest
-	15, // 17: millrace.v1.GroupService.Backup:input_type -> millrace.v1.BackupRequest
-	1,  // 18: millrace.v1.GroupService.Found:output_type -> millrace.v1.FoundReply
-	3,  // 19: millrace.v1.GroupService.Announce:output_type -> millrace.v1.AnnounceReply
-	5,  // 20: millrace.v1.GroupService.Leader:output_type -> millrace.v1.LeaderReply
-	8,  // 21: millrace.v1.GroupService.ListMasters:output_type -> millrace.v1.ListMastersReply
-	10, // 22: millrace.v1.GroupService.AddMaster:output_type -> millrace.v1.AddMasterReply
-	12, // 23: millrace.v1.GroupService.RemoveMaster:output_type -> millrace.v1.RemoveMasterReply
-	14, // 24: millrace.v1.GroupService.TransferLeadership:output_type -> millrace.v1.TransferLeadershipReply
-	16, // 25: millrace.v1.GroupService.Backup:output_type -> millrace.v1.BackupReply
-	18, // [18:26] is the sub-list for method output_type
-	10, // [10:18] is the sub-list for method input_type
-	10, // [10:10] is the sub-list for extension type_name
-	10, // [10:10] is the sub-list for extension extendee
-	0,  // [0:10] is the sub-list for field type_name
+	25, // 0: millrace.v1.AnnounceRequest.build:type_name -> millrace.v1.Build
+	26, // 1: millrace.v1.AnnounceRequest.security:type_name -> millrace.v1.MemberSecurity
+	22, // 2: millrace.v1.AnnounceReply.versions:type_name -> millrace.v1.AnnounceReply.VersionsEntry
+	23, // 3: millrace.v1.AnnounceReply.builds:type_name -> millrace.v1.AnnounceReply.BuildsEntry
+	27, // 4: millrace.v1.AnnounceReply.ufs_troubles:type_name -> millrace.v1.UFSTrouble
+	26, // 5: millrace.v1.AnnounceReply.security:type_name -> millrace.v1.MemberSecurity
+	28, // 6: millrace.v1.AnnounceReply.native:type_name -> millrace.v1.NativeHealth
+	24, // 7: millrace.v1.AnnounceReply.damaged_masters:type_name -> millrace.v1.AnnounceReply.DamagedMastersEntry
+	11, // 8: millrace.v1.ListMastersReply.masters:type_name -> millrace.v1.GroupMember
+	21, // 9: millrace.v1.BackupReply.end:type_name -> millrace.v1.BackupEnd
+	25, // 10: millrace.v1.AnnounceReply.BuildsEntry.value:type_name -> millrace.v1.Build
+	4,  // 11: millrace.v1.GroupService.Found:input_type -> millrace.v1.FoundRequest
+	6,  // 12: millrace.v1.GroupService.Announce:input_type -> millrace.v1.AnnounceRequest
+	8,  // 13: millrace.v1.GroupService.Leader:input_type -> millrace.v1.LeaderRequest
+	10, // 14: millrace.v1.GroupService.ListMasters:input_type -> millrace.v1.ListMastersRequest
+	13, // 15: millrace.v1.GroupService.AddMaster:input_type -> millrace.v1.AddMasterRequest
+	15, // 16: millrace.v1.GroupService.RemoveMaster:input_type -> millrace.v1.RemoveMasterRequest
+	17, // 17: millrace.v1.GroupService.TransferLeadership:input_type -> millrace.v1.TransferLeadershipRequest
+	19, // 18: millrace.v1.GroupService.Backup:input_type -> millrace.v1.BackupRequest
+	0,  // 19: millrace.v1.IntegrityService.CheckState:input_type -> millrace.v1.CheckStateRequest
+	2,  // 20: millrace.v1.IntegrityService.RejectState:input_type -> millrace.v1.RejectStateRequest
+	5,  // 21: millrace.v1.GroupService.Found:output_type -> millrace.v1.FoundReply
+	7,  // 22: millrace.v1.GroupService.Announce:output_type -> millrace.v1.AnnounceReply
+	9,  // 23: millrace.v1.GroupService.Leader:output_type -> millrace.v1.LeaderReply
+	12, // 24: millrace.v1.GroupService.ListMasters:output_type -> millrace.v1.ListMastersReply
+	14, // 25: millrace.v1.GroupService.AddMaster:output_type -> millrace.v1.AddMasterReply
+	16, // 26: millrace.v1.GroupService.RemoveMaster:output_type -> millrace.v1.RemoveMasterReply
+	18, // 27: millrace.v1.GroupService.TransferLeadership:output_type -> millrace.v1.TransferLeadershipReply
+	20, // 28: millrace.v1.GroupService.Backup:output_type -> millrace.v1.BackupReply
+	1,  // 29: millrace.v1.IntegrityService.CheckState:output_type -> millrace.v1.CheckStateReply
+	3,  // 30: millrace.v1.IntegrityService.RejectState:output_type -> millrace.v1.RejectStateReply
+	21, // [21:31] is the sub-list for method output_type
+	11, // [11:21] is the sub-list for method input_type
+	11, // [11:11] is the sub-list for extension type_name
+	11, // [11:11] is the sub-list for extension extendee
+	0,  // [0:11] is the sub-list for field type_name
 }
 
 func init() { file_group_proto_init() }
@@ -1190,9 +1437,9 @@ func file_group_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_group_proto_rawDesc), len(file_group_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   20,
+			NumMessages:   25,
 			NumExtensions: 0,
-			NumServices:   1,
+			NumServices:   2,
 		},
 		GoTypes:           file_group_proto_goTypes,
 		DependencyIndexes: file_group_proto_depIdxs,

@@ -423,3 +423,155 @@ var GroupService_ServiceDesc = grpc.ServiceDesc{
 	},
 	Metadata: "group.proto",
 }
+
+const (
+	IntegrityService_CheckState_FullMethodName  = "/millrace.v1.IntegrityService/CheckState"
+	IntegrityService_RejectState_FullMethodName = "/millrace.v1.IntegrityService/RejectState"
+)
+
+// IntegrityServiceClient is the client API for IntegrityService service.
+//
+// For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
+//
+// IntegrityService is how the leader compares the masters' states. Every member
+// of the group answers.
+type IntegrityServiceClient interface {
+	// CheckState returns the hash of the state at a checkpoint in the log.
+	CheckState(ctx context.Context, in *CheckStateRequest, opts ...grpc.CallOption) (*CheckStateReply, error)
+	// RejectState tells a master that its state is not the group's. It stops, and
+	// is rebuilt from the others.
+	RejectState(ctx context.Context, in *RejectStateRequest, opts ...grpc.CallOption) (*RejectStateReply, error)
+}
+
+type integrityServiceClient struct {
+	cc grpc.ClientConnInterface
+}
+
+func NewIntegrityServiceClient(cc grpc.ClientConnInterface) IntegrityServiceClient {
+	return &integrityServiceClient{cc}
+}
+
+func (c *integrityServiceClient) CheckState(ctx context.Context, in *CheckStateRequest, opts ...grpc.CallOption) (*CheckStateReply, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(CheckStateReply)
+	err := c.cc.Invoke(ctx, IntegrityService_CheckState_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *integrityServiceClient) RejectState(ctx context.Context, in *RejectStateRequest, opts ...grpc.CallOption) (*RejectStateReply, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(RejectStateReply)
+	err := c.cc.Invoke(ctx, IntegrityService_RejectState_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+// IntegrityServiceServer is the server API for IntegrityService service.
+// All implementations must embed UnimplementedIntegrityServiceServer
+// for forward compatibility.
+//
+// IntegrityService is how the leader compares the masters' states. Every member
+// of the group answers.
+type IntegrityServiceServer interface {
+	// CheckState returns the hash of the state at a checkpoint in the log.
+	CheckState(context.Context, *CheckStateRequest) (*CheckStateReply, error)
+	// RejectState tells a master that its state is not the group's. It stops, and
+	// is rebuilt from the others.
+	RejectState(context.Context, *RejectStateRequest) (*RejectStateReply, error)
+	mustEmbedUnimplementedIntegrityServiceServer()
+}
+
+// UnimplementedIntegrityServiceServer must be embedded to have
+// forward compatible implementations.
+//
+// NOTE: this should be embedded by value instead of pointer to avoid a nil
+// pointer dereference when methods are called.
+type UnimplementedIntegrityServiceServer struct{}
+
+func (UnimplementedIntegrityServiceServer) CheckState(context.Context, *CheckStateRequest) (*CheckStateReply, error) {
+	return nil, status.Error(codes.Unimplemented, "method CheckState not implemented")
+}
+func (UnimplementedIntegrityServiceServer) RejectState(context.Context, *RejectStateRequest) (*RejectStateReply, error) {
+	return nil, status.Error(codes.Unimplemented, "method RejectState not implemented")
+}
+func (UnimplementedIntegrityServiceServer) mustEmbedUnimplementedIntegrityServiceServer() {}
+func (UnimplementedIntegrityServiceServer) testEmbeddedByValue()                          {}
+
+// UnsafeIntegrityServiceServer may be embedded to opt out of forward compatibility for this service.
+// Use of this interface is not recommended, as added methods to IntegrityServiceServer will
+// result in compilation errors.
+type UnsafeIntegrityServiceServer interface {
+	mustEmbedUnimplementedIntegrityServiceServer()
+}
+
+func RegisterIntegrityServiceServer(s grpc.ServiceRegistrar, srv IntegrityServiceServer) {
+	// If the following call panics, it indicates UnimplementedIntegrityServiceServer was
+	// embedded by pointer and is nil.  This will cause panics if an
+	// unimplemented method is ever invoked, so we test this at initialization
+	// time to prevent it from happening at runtime later due to I/O.
+	if t, ok := srv.(interface{ testEmbeddedByValue() }); ok {
+		t.testEmbeddedByValue()
+	}
+	s.RegisterService(&IntegrityService_ServiceDesc, srv)
+}
+
+func _IntegrityService_CheckState_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(CheckStateRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(IntegrityServiceServer).CheckState(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: IntegrityService_CheckState_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(IntegrityServiceServer).CheckState(ctx, req.(*CheckStateRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _IntegrityService_RejectState_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(RejectStateRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(IntegrityServiceServer).RejectState(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: IntegrityService_RejectState_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(IntegrityServiceServer).RejectState(ctx, req.(*RejectStateRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+// IntegrityService_ServiceDesc is the grpc.ServiceDesc for IntegrityService service.
+// It's only intended for direct use with grpc.RegisterService,
+// and not to be introspected or modified (even as a copy)
+var IntegrityService_ServiceDesc = grpc.ServiceDesc{
+	ServiceName: "millrace.v1.IntegrityService",
+	HandlerType: (*IntegrityServiceServer)(nil),
+	Methods: []grpc.MethodDesc{
+		{
+			MethodName: "CheckState",
+			Handler:    _IntegrityService_CheckState_Handler,
+		},
+		{
+			MethodName: "RejectState",
+			Handler:    _IntegrityService_RejectState_Handler,
+		},
+	},
+	Streams:  []grpc.StreamDesc{},
+	Metadata: "group.proto",
+}

@@ -48,7 +48,7 @@ func startSecured(t *testing.T, mode string) *secured {
 	g.cluster = startWith(t, Deps{
 		UFS: memufs.Registry(stores), GRPC: listen(t), Raft: listen(t), DataDir: t.TempDir(), Security: securitytest.Open(t, cfg, security.Master),
 	}, testConfig())
-	must.Eventually(t, "the master leads", func() bool { return g.m.Ready() == nil })
+	must.Eventually(t, "the master leads", func() bool { return g.master.Ready() == nil })
 	g.cluster = g.as(g.authority.Transport(security.Admin, "root"))
 	g.access = api.NewAccessServiceClient(g.conn)
 	g.mount(t, "/", "mem://s", nil)
@@ -144,7 +144,7 @@ func TestEveryMethodAndRole(t *testing.T) {
 	)
 	allowed := map[string][]string{}
 	for who, names := range map[string]string{
-		"master":                      "Found Announce WriteJobFile ReadJobFile AwaitFollowers PostEvents",
+		"master":                      "Found Announce CheckState RejectState WriteJobFile ReadJobFile AwaitFollowers PostEvents",
 		"worker":                      "Register Heartbeat ReportBlocks FindBlocks Committed AwaitHolders ChangeSegments Commit StepDraft Extents StatFile AuthorizeTicket AuthorizeDraft",
 		"gateway":                     "SigningKey VerifySignature VerifyToken",
 		admins + " worker gateway":    "RightsOf",

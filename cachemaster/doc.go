@@ -1,9 +1,11 @@
 // Package cachemaster runs a master: one process of the Raft group that keeps the cluster's
 // metadata. This package holds the configuration, the wiring (wiring.go), the order of start
-// and stop (master.go), and the commands for a master that does not run (Offline).
+// and stop (instance.go), the repair of damaged files (repair.go), and the commands for a master that does not run (Offline).
 //
 // The parts, from the bottom up. Each package comment has its invariants.
 //
+//	internal/damage        what damage is; the check of bbolt's pages
+//	internal/records       tables with digests and checksums
 //	fsm                    the replicated state machine and its file
 //	tree                   the tables and operations of native under-stores, within it
 //	upkeep                 the copies of their segments: placement, repair, scrubbing, compaction
@@ -15,6 +17,7 @@
 //	internal/features      when something that older builds lack may be used
 //	internal/history       whether the masters have started from an old image
 //	internal/group         bootstrapping, adding and removing masters
+//	internal/integrity     scrubbing, and comparing the masters' states
 //	namespace, edit        reading and changing names, with the metadata cache
 //	internal/dirtimes      times of directories in object stores
 //	internal/mounts        the under-store mount table

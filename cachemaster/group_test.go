@@ -118,7 +118,7 @@ func (g *testGroup) leader() (number int, c *cluster) {
 	g.t.Helper()
 	must.Eventually(g.t, "one leads", func() bool {
 		for number, c = range g.up {
-			if c.m.raft.Leading() {
+			if c.master.current.Load().raft.Leading() {
 				return true
 			}
 		}

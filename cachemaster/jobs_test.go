@@ -566,7 +566,7 @@ func TestJobResume(t *testing.T) {
 	}
 	c.join(t, w)
 	id := c.submit(t, "/d")
-	committed := func(m *Master) int64 { return m.store.State().Jobs[id].Files.Listed }
+	committed := func(m *instance) int64 { return m.store.State().Jobs[id].Files.Listed }
 	must.Eventually(t, "half of the job is committed", func() bool { return committed(c.m) == many/2 })
 	killed := copyDir(t, dir)
 	c.stop()

@@ -74,7 +74,7 @@ func TestJobNamesAllThatFailed(t *testing.T) {
 	deps := Deps{GRPC: listen(t), Raft: listen(t), DataDir: t.TempDir()}
 	deps.UFS = ufs.Registry{"gap": func(context.Context, ufs.Config) (ufs.Store, error) { return s, nil }}
 	c := startWith(t, deps, testConfig())
-	must.Eventually(t, "the master leads", func() bool { return c.m.Ready() == nil })
+	must.Eventually(t, "the master leads", func() bool { return c.master.Ready() == nil })
 	c.mount(t, "/", "gap://s", nil)
 	w := newFakeWorker(t, "w1")
 	w.fail["d/f000"], w.fail["d/f004"] = errs.Permission, errs.NoSpace

@@ -13,6 +13,7 @@ import (
 
 	"millrace/api"
 	"millrace/block"
+	"millrace/cachemaster/internal/metrics"
 	"millrace/cachemaster/memufs"
 	"millrace/internal/errs"
 	"millrace/ufs"
@@ -240,7 +241,7 @@ func TestOmissions(t *testing.T) {
 		t.Errorf("%q, %t", got, more)
 	}
 	reg := prometheus.NewRegistry()
-	if err := c.m.registerMetrics(reg); err != nil {
+	if err := metrics.Register(reg, c.m.metricSources); err != nil {
 		t.Fatal(err)
 	}
 	families, err := reg.Gather()

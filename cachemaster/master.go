@@ -7,21 +7,17 @@ import (
 	"log/slog"
 	"net"
 	"net/http"
-	"path/filepath"
-	"sync"
-	"time"
+	"sync/atomic"
 
 	"github.com/prometheus/client_golang/prometheus"
-	"google.golang.org/grpc"
+	"golang.org/x/time/rate"
 
 	"millrace/cachemaster/events"
-	"millrace/cachemaster/fsm"
 	"millrace/cachemaster/internal/await"
-	"millrace/cachemaster/internal/mounts"
-	"millrace/cachemaster/internal/replica"
-	"millrace/cachemaster/internal/rpc"
+	"millrace/cachemaster/internal/consensus"
+	"millrace/cachemaster/internal/damage"
+	"millrace/cachemaster/internal/metrics"
 	"millrace/internal/errs"
-	"millrace/internal/fairshare"
 	"millrace/internal/security"
 	"millrace/ufs"
 )
@@ -50,12 +46,17 @@ const (
 	jobFilesDir = "jobs"
 )
 
-// Master is one process of the masters' group.
+// Master is one process of the masters' group. After damage to its files it repairs them, and
+// starts again on the same listeners.
 type Master struct {
-	cfg  Config
-	deps Deps
-	log  *slog.Logger
-	parts
+	cfg     Config
+	deps    Deps
+	log     *slog.Logger
+	clock   await.Clock
+	journal *damage.Journal
+
+	grpc, raft *sharedListener
+	current    atomic.Pointer[instance]
 }
 
 // New makes a master: it opens the state machine's file, and starts nothing.
@@ -68,138 +69,74 @@ func newMaster(cfg Config, deps Deps, log *slog.Logger, reg prometheus.Registere
 	if err := cfg.Validate(); err != nil {
 		return nil, fmt.Errorf("configuration of the master: %w", err)
 	}
-	m := &Master{cfg: cfg, deps: deps, log: log}
-	m.clock = clock
-	if m.store, err = fsm.Open(filepath.Join(deps.DataDir, stateFile), m.stateChanged); err != nil {
+	m := &Master{cfg: cfg, deps: deps, log: log, clock: clock, grpc: share(deps.GRPC), raft: share(deps.Raft)}
+	if m.journal, err = damage.OpenJournal(deps.DataDir); err != nil {
 		return nil, err
 	}
-	m.wireCluster()
-	m.wireServices()
-	if err := m.registerMetrics(reg); err != nil {
-		return nil, errors.Join(err, m.store.Close())
+	if err := m.open(); err != nil {
+		return nil, err
+	}
+	if err := metrics.Register(reg, func() metrics.Sources { return m.current.Load().metricSources() }); err != nil {
+		return nil, errors.Join(err, m.current.Load().store.Close())
 	}
 	return m, nil
 }
 
+// open makes the next instance.
+func (m *Master) open() error {
+	next, err := m.newInstance()
+	if found := damage.In(err); found != nil && consensus.HasLog(m.deps.DataDir) {
+		if err = m.dropState(found); err == nil {
+			next, err = m.newInstance()
+		}
+	}
+	if err == nil {
+		m.current.Store(next)
+	}
+	return err
+}
+
 // Run serves until ctx ends or the master cannot go on, and returns when all
 // that it started has ended. It may be called once.
-func (m *Master) Run(ctx context.Context) (err error) {
-	if err := m.group.Open(); err != nil {
-		_ = m.deps.GRPC.Close() // it has served nobody
-		return errors.Join(err, m.node.Close(), m.store.Close())
-	}
-	server := rpc.NewServer(m.serverDeps())
-	ended := make(chan error, 3)
-	var wg sync.WaitGroup
-	wg.Go(func() {
-		if err := server.Serve(fairshare.Listener(m.deps.GRPC, rpc.MaxConnections)); err != nil {
-			ended <- fmt.Errorf("serve gRPC: %w", err)
+func (m *Master) Run(ctx context.Context) error {
+	stopGRPC, stopRaft := m.grpc.serve(), m.raft.serve()
+	defer stopGRPC()
+	defer stopRaft()
+	restarts := rate.NewLimiter(rate.Every(restartInterval), restartBurst)
+	for {
+		again := false
+		err := m.current.Load().run(ctx, func(cause error) {
+			if again = needsRepair(cause) && ctx.Err() == nil && restarts.Allow(); !again {
+				m.grpc.closeWithLent()
+				m.raft.closeWithLent()
+			}
+		})
+		if !again {
+			return err
 		}
-	})
-	background, cancel := context.WithCancel(context.WithoutCancel(ctx))
-	wg.Go(func() {
-		if err := m.group.Enter(background); err == nil {
-			m.runAsMember(background)
-		} else if background.Err() == nil {
-			ended <- err
+		if err := m.repair(err); err != nil {
+			return err
 		}
-	})
-	wg.Go(func() { ended <- m.group.WatchGeneration(background) })
-
-	select {
-	case <-ctx.Done():
-	case <-m.store.Failed():
-		err = errs.E(errs.Internal, "run state machine", "", m.store.Err())
-	case <-m.node.Failed():
-		err = m.node.Err()
-	case err = <-ended:
+		if err := m.open(); err != nil {
+			return err
+		}
 	}
-
-	// The stop order: hand over leadership, stop RPC, scheduler, Raft, bbolt.
-	if m.raft.Running() {
-		m.dirTimes.PrepareHandOver(background)
-		m.node.HandOver()
-	}
-	m.raft.Stop()
-	stopServer(server, m.cfg.StopTimeout.Std())
-	cancel()
-	wg.Wait()
-	m.invalidations.Wait()
-	m.ns.Close()
-	m.stores.Close()
-	return errors.Join(err, m.workers.Close(), m.peers.Close(), m.node.Close(), m.store.Close())
-}
-
-// runAsMember does what every master of the group does, until ctx ends.
-func (m *Master) runAsMember(ctx context.Context) {
-	runAll(ctx,
-		func(ctx context.Context) {
-			m.raft.Run(ctx, replica.Leader{Prepare: m.prepareToLead, Serve: m.runAsLeader})
-		},
-		func(ctx context.Context) { m.node.Run(ctx, m.clock) },
-		m.group.Run, m.members.Run, m.builds.Run, m.watch.Run, m.jobs.KeepFiles,
-	)
-}
-
-// prepareToLead resets what this master may remember of an earlier term.
-func (m *Master) prepareToLead() {
-	m.ns.Forget()
-	m.editor.TakeOver(mounts.WritablePaths(m.store.State()))
-	m.invalidations.TakeOver()
-	m.announcements.BeginTerm(m.clock.Now())
-	m.members.BeganToLead()
-}
-
-// runAsLeader does what only the leader does, until ctx ends.
-func (m *Master) runAsLeader(ctx context.Context) {
-	m.members.Changed.Notify()
-	defer m.members.Changed.Notify()
-	runAll(ctx,
-		func(ctx context.Context) { m.ns.Refresh(ctx, m.clock.After) },
-		m.invalidations.Run, m.dirTimes.Run, m.rules.CheckVersions, m.mounts.SweepUploads, m.jobs.Run, m.native.Run, m.native.Upkeep.Run,
-		m.native.Uploader.Run, m.snapshots.Run,
-	)
-}
-
-// stateChanged is told of each new state, on Raft's goroutine.
-func (m *Master) stateChanged(old, next *fsm.State) {
-	if old.MountsVersion != next.MountsVersion {
-		m.ns.MountsChanged(next)
-		m.watch.SetMounts(mounts.Paths(next))
-		m.mountsChanged.Notify()
-	}
-	if old.Notices.Last() != next.Notices.Last() {
-		m.posted.Notify()
-	}
-	if old.MountsVersion != next.MountsVersion || old.PlacementEpoch != next.PlacementEpoch || old.ClusterID != next.ClusterID {
-		m.members.Changed.Notify()
-	}
-	m.builds.DropRemoved(old, next)
-	m.jobs.StateChanged(old, next)
 }
 
 // Ready returns nil when a leader is known and the state machine has caught
 // up with what is known to be committed.
-func (m *Master) Ready() error { return m.raft.Ready() }
+func (m *Master) Ready() error {
+	if report := m.journal.Last(); report.Stage != damage.Healthy {
+		return errs.E(errs.Unavailable, "", "", errors.New("the master is being rebuilt from the others: "+report.Cause))
+	}
+	return m.current.Load().raft.Ready()
+}
 
 // Events returns the endpoint for event notifications of S3. secret returns what senders
 // must know, "" if events are off; sns carries the confirmations of subscriptions.
 func (m *Master) Events(secret func() (string, error), sns http.RoundTripper) http.Handler {
-	return events.NewHandler(secret, m.invalidations.TakeEvents, sns, m.log)
-}
-
-// runAll runs the loops side by side, and returns when all have.
-func runAll(ctx context.Context, loops ...func(context.Context)) {
-	var wg sync.WaitGroup
-	for _, loop := range loops {
-		wg.Go(func() { loop(ctx) })
+	take := func(ctx context.Context, all []events.Event) (int64, error) {
+		return m.current.Load().invalidations.TakeEvents(ctx, all)
 	}
-	wg.Wait()
-}
-
-// stopServer lets calls end by themselves for a while.
-func stopServer(s *grpc.Server, wait time.Duration) {
-	t := time.AfterFunc(wait, s.Stop)
-	defer t.Stop()
-	s.GracefulStop()
+	return events.NewHandler(secret, take, sns, m.log)
 }

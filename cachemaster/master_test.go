@@ -115,7 +115,8 @@ func testConfig() Config {
 
 // cluster is a running master with its clients.
 type cluster struct {
-	m        *Master
+	master   *Master
+	m        *instance // its first
 	clock    *testClock
 	conn     *grpc.ClientConn
 	ns       api.NamespaceServiceClient
@@ -143,7 +144,7 @@ func start(t testing.TB, dir string, stores map[string]*memufs.Store, cfg Config
 	t.Helper()
 	deps := Deps{UFS: memufs.Registry(stores), GRPC: listen(t), Raft: listen(t), DataDir: dir}
 	c := startWith(t, deps, cfg)
-	must.Eventually(t, "the master leads", func() bool { return c.m.Ready() == nil })
+	must.Eventually(t, "the master leads", func() bool { return c.master.Ready() == nil })
 	return c
 }
 
@@ -152,13 +153,14 @@ func startWith(t testing.TB, deps Deps, cfg Config) *cluster {
 	c := &cluster{clock: &testClock{}, quiet: make(chan struct{})}
 	deps.Version = "test"
 	var err error
-	c.m, err = newMaster(cfg, deps, slog.New(slog.NewTextHandler(t.Output(), nil)), prometheus.NewRegistry(), c.clock)
+	c.master, err = newMaster(cfg, deps, slog.New(slog.NewTextHandler(t.Output(), nil)), prometheus.NewRegistry(), c.clock)
 	if err != nil {
 		t.Fatal(err)
 	}
 	ctx, cancel := context.WithCancel(context.Background()) //nolint:usetesting // ended by stop, before the test's own context
 	done := make(chan error, 1)
-	go func() { done <- c.m.Run(ctx) }()
+	c.m = c.master.current.Load()
+	go func() { done <- c.master.Run(ctx) }()
 	c.conn = dial(t, deps.GRPC.Addr().String())
 	c.stop = sync.OnceFunc(func() {
 		close(c.quiet)

@@ -14,6 +14,7 @@ import (
 
 	"millrace/cachemaster/fsm"
 	"millrace/cachemaster/internal/consensus"
+	"millrace/cachemaster/internal/damage"
 	"millrace/cachemaster/internal/group"
 	"millrace/cachemaster/jobfiles"
 	"millrace/internal/errs"
@@ -171,6 +172,9 @@ func (r *newCluster) commit(command string) error {
 	return r.raft.ForceNewCluster(consensus.NewCluster{
 		ID: r.Config.ID, Address: r.Raft, Generation: r.generation(), Command: command, FSM: r.draft, Index: st.Index, Term: st.Term,
 		Install: func() error {
+			if err := os.RemoveAll(filepath.Join(r.DataDir, damage.JournalFile)); err != nil {
+				return err
+			}
 			return os.Rename(filepath.Join(r.DataDir, draftFile), filepath.Join(r.DataDir, stateFile))
 		},
 	})

@@ -77,7 +77,7 @@ func TestThreeMasters(t *testing.T) {
 			l, rest = nil, nil
 			ready := true
 			for _, c := range group {
-				ready = ready && c.m.Ready() == nil
+				ready = ready && c.master.Ready() == nil
 				if c.m.raft.Leading() {
 					l = c
 				} else {

@@ -5,11 +5,14 @@ import (
 	"errors"
 	"fmt"
 	"iter"
+	"os"
+	"path/filepath"
 
 	"github.com/hashicorp/raft"
 
 	"millrace/cachemaster/fsm"
 	"millrace/cachemaster/internal/consensus"
+	"millrace/cachemaster/internal/damage"
 	"millrace/internal/errs"
 )
 
@@ -17,7 +20,7 @@ import (
 // is set, it only says what that is.
 func (o Offline) Recover(ctx context.Context, act bool) (s Salvage, err error) {
 	const op = "recover"
-	if !consensus.HasLog(o.DataDir) {
+	if _, err := os.Stat(filepath.Join(o.DataDir, stateFile)); err != nil && !consensus.HasLog(o.DataDir) {
 		return s, errs.Wrap(nothingToRecover(), op, o.DataDir)
 	}
 	err = o.withDraft(func(r *newCluster) error {
@@ -36,6 +39,10 @@ func (o Offline) Recover(ctx context.Context, act bool) (s Salvage, err error) {
 		}
 		return r.commit(byRecover)
 	})
+	if found := damage.In(err); found != nil {
+		err = errs.E(errs.Corrupt, "", "", found).WithHint("use another survivor, or a backup; or move that file away and run this again, " +
+			"which loses the changes that only it has")
+	}
 	return s, errs.Wrap(err, op, o.DataDir)
 }
 
@@ -44,8 +51,8 @@ func nothingToRecover() error {
 		WithHint("name the survivor's directory by --config or --data-dir; without a survivor, use `millrace masters restore`")
 }
 
-// takeState fills the draft from the state machine's file, or from a snapshot that is newer,
-// and returns up to which index of the log that reaches.
+// takeState fills the draft from the state machine's file, or from a snapshot if that is newer or the
+// file is damaged, and returns up to which index of the log that reaches.
 func (r *newCluster) takeState() (index uint64, err error) {
 	err = r.readStoredState(func(st *fsm.State, tables []fsm.Table, trees iter.Seq[fsm.Table]) (err error) {
 		if index, err = r.raft.RestoreAfter(st.Index, r.draft); index > 0 || err != nil {
@@ -62,6 +69,9 @@ func (r *newCluster) takeState() (index uint64, err error) {
 		}
 		return nil
 	})
+	if found := damage.In(err); found != nil && filepath.Base(found.Path) == stateFile && r.draft.State().Index == 0 {
+		return r.raft.RestoreAfter(0, r.draft)
+	}
 	return index, err
 }
 

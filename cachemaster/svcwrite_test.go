@@ -69,7 +69,7 @@ func TestWritableUnderStore(t *testing.T) {
 		return warningWriter{s, w}, err
 	}
 	c := startWith(t, Deps{UFS: ufs.Registry{"file": open}, GRPC: listen(t), Raft: listen(t), DataDir: t.TempDir()}, testConfig())
-	must.Eventually(t, "the master leads", func() bool { return c.m.Ready() == nil })
+	must.Eventually(t, "the master leads", func() bool { return c.master.Ready() == nil })
 	added, err := c.ufs.AddUFS(ctx, &api.AddUFSRequest{Path: []byte("/w"), Uri: "file://" + t.TempDir(), Options: writeThrough()})
 	if err != nil || !slices.Equal(added.GetWarnings(), []string{"no conditions"}) {
 		t.Fatalf("%v, %v", added, err)

@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
-	"github.com/prometheus/client_golang/prometheus"
 
 	"millrace/api"
 	"millrace/cachemaster/blockmap"
@@ -21,6 +20,7 @@ import (
 	"millrace/cachemaster/internal/features"
 	"millrace/cachemaster/internal/group"
 	"millrace/cachemaster/internal/history"
+	"millrace/cachemaster/internal/integrity"
 	"millrace/cachemaster/internal/invalidation"
 	"millrace/cachemaster/internal/members"
 	"millrace/cachemaster/internal/metrics"
@@ -61,6 +61,7 @@ type parts struct {
 	history       *history.Guard
 	peers         *group.Peers
 	group         *group.Service
+	integrity     *integrity.Service
 
 	counters      *metrics.UFSCounters
 	watch         *ufs.Watch
@@ -78,7 +79,7 @@ type parts struct {
 }
 
 // wireCluster makes the parts that know who belongs to the cluster.
-func (m *Master) wireCluster() {
+func (m *instance) wireCluster() {
 	cfg, deps := &m.cfg, &m.deps
 	m.node = consensus.New(consensus.Config{
 		ID: cfg.ID, Advertise: cfg.AdvertiseRaft,
@@ -121,16 +122,19 @@ func (m *Master) wireCluster() {
 	m.group = group.New(group.Deps{
 		Raft: m.raft, Node: m.node, Peers: m.peers, Members: m.members, Announcements: m.announcements, Builds: m.builds, Features: m.features,
 		Voters: voters, Seeds: deps.Masters, DataDir: deps.DataDir, Version: deps.Version, Security: deps.Security, Clock: m.clock, Log: m.log,
-		OwnEvidence: m.history.Evidence,
+		OwnEvidence: m.history.Evidence, Journal: m.journal,
 		// These parts are made later.
 		OwnHealth:       func() *api.NativeHealth { return m.native.Health() },
 		OwnErrors:       func() []*api.UFSTrouble { return m.mounts.OwnErrors() },
 		PrepareHandOver: func(ctx context.Context) { m.dirTimes.PrepareHandOver(ctx) },
 	})
+	m.integrity = integrity.New(integrity.Deps{
+		Raft: m.raft, Node: m.node, Dial: m.peers.Conn, UseIfKnown: m.features.UseIfKnown, DataDir: deps.DataDir, Version: deps.Version, Log: m.log,
+	})
 }
 
 // wireServices makes the parts that know the namespace and what is cached of it.
-func (m *Master) wireServices() {
+func (m *instance) wireServices() {
 	cfg := &m.cfg
 	m.posted, m.mountsChanged = await.NewBroadcast(), await.NewBroadcast()
 	m.counters = metrics.NewUFSCounters()
@@ -192,7 +196,7 @@ func (m *Master) wireServices() {
 }
 
 // openMount is the ufs.MountOpener of the watch.
-func (m *Master) openMount(ctx context.Context, id uint64) (ufs.Store, func(), error) {
+func (m *instance) openMount(ctx context.Context, id uint64) (ufs.Store, func(), error) {
 	mount, ok := m.store.State().MountByID(id)
 	if !ok {
 		return nil, nil, errs.E(errs.NotFound, "", "", nil)
@@ -200,19 +204,19 @@ func (m *Master) openMount(ctx context.Context, id uint64) (ufs.Store, func(), e
 	return m.stores.Use(ctx, mount)
 }
 
-func (m *Master) serverDeps() rpc.Deps {
+func (m *instance) serverDeps() rpc.Deps {
 	return rpc.Deps{
 		Raft: m.raft, Store: m.store, Namespace: m.ns, Editor: m.editor, Modes: m.modes, DirTimes: m.dirTimes,
 		Members: m.members, Workers: m.workers, Blocks: m.blocks, Builds: m.builds, Features: m.features, History: m.history, Counters: m.counters,
-		Group: m.group, Mounts: m.mounts, Rules: m.rules, Jobs: m.jobs, Invalidations: m.invalidations, Native: m.native, Snapshots: m.snapshots,
+		Group: m.group, Integrity: m.integrity, Mounts: m.mounts, Rules: m.rules, Jobs: m.jobs, Invalidations: m.invalidations, Native: m.native, Snapshots: m.snapshots,
 		Access:         &authz.Service{Raft: m.raft, Features: m.features, Security: m.deps.Security, Now: m.clock.Now},
 		WholeFileLimit: int64(m.cfg.WholeFileLimit), Security: m.deps.Security, Now: m.clock.Now,
 	}
 }
 
-func (m *Master) registerMetrics(reg prometheus.Registerer) error {
-	return metrics.Register(reg, metrics.Sources{
+func (m *instance) metricSources() metrics.Sources {
+	return metrics.Sources{
 		State: m.store.State, Leading: m.raft.Leading, Members: m.members, Blocks: m.blocks, Namespace: m.ns, Watch: m.watch, Counters: m.counters,
-		Native: m.native.Health, OldImage: m.history.Evidence,
-	})
+		Native: m.native.Health, OldImage: m.history.Evidence, Damage: m.journal.Last,
+	}
 }

@@ -123,7 +123,7 @@ func troublesOf(list []*api.UFSTrouble) []UFSTrouble {
 func statusOf(r *api.StatusReply) *Status {
 	out := &Status{
 		Security:  securityOf(r.GetSecurity()),
-		ClusterID: r.GetClusterId(), Leader: r.GetLeader(), Serving: r.GetServing(), OldImage: r.GetOldImage(),
+		ClusterID: r.GetClusterId(), Leader: r.GetLeader(), Serving: r.GetServing(), OldImage: r.GetOldImage(), DamagedMasters: r.GetDamagedMasters(),
 		Masters: make([]MasterStatus, 0, len(r.GetMasters())), Workers: make([]WorkerStatus, 0, len(r.GetWorkers())),
 		UFS: mountsOf(r.GetMounts()), Counters: countersOf(r.GetCounters()),
 		Builds: make([]BuildCount, 0, len(r.GetBuilds())), Features: make([]UsedFeature, 0, len(r.GetFeatures())),

@@ -63,7 +63,8 @@ func (c *Client) Copies(ctx context.Context, p string) (Copies, error) {
 
 // The values of FsckFinding.Kind.
 const (
-	// FsckInconsistent is a place at which the masters' tables contradict each other.
+	// FsckInconsistent is a place at which the masters' tables contradict each other, or a master whose
+	// files are damaged or whose state differs from the others'.
 	FsckInconsistent = "inconsistent"
 	// FsckDamaged is a file with bytes whose copies are all damaged or missing, or a file of a
 	// snapshot or clone whose object is gone.
@@ -78,7 +79,7 @@ const (
 	// FsckBadReplica is a replica that is damaged or missing. The masters replace it if they can.
 	FsckBadReplica = "bad_replica"
 	// FsckUnchecked is a replica, or the list of a worker's replicas, that its worker did not answer for,
-	// or a file whose object could not be looked up.
+	// a file whose object could not be looked up, or a master whose state was not compared.
 	FsckUnchecked = "unchecked"
 	// FsckUnreferenced stands for the replicas on one worker's disk that the masters do not know.
 	FsckUnreferenced = "unreferenced"
@@ -87,7 +88,7 @@ const (
 // FsckOptions say what Fsck does.
 type FsckOptions struct {
 	// Path is a native file or directory, or a directory above native under-stores. Without one,
-	// Fsck checks them all, and also finds records and replicas that no path leads to.
+	// Fsck checks them all, finds records and replicas that no path leads to, and compares the masters' states.
 	Path string
 	// Quick reads no bytes, and goes by what the masters know.
 	Quick bool

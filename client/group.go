@@ -18,7 +18,8 @@ type GroupMember struct {
 	Address string `json:"address"`
 	Raft    string `json:"raft"`
 	// State is "leader", "follower", "silent" (not heard of for 3 s), "empty"
-	// (its disk is, though the group counts on it), "joining" (it catches up,
+	// (its disk is, though the group counts on it), "damaged" (it is about to be
+	// rebuilt), "joining" (it catches up,
 	// and has no vote yet) or "waiting" (to be added).
 	State        string `json:"state"`
 	AppliedIndex uint64 `json:"applied_index"`

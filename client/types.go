@@ -297,6 +297,8 @@ type Status struct {
 	// OldImage says how the leader knows that the masters have started from an old image of their
 	// directories. They serve nothing meanwhile. It is empty if all is well.
 	OldImage string `json:"old_image,omitempty"`
+	// DamagedMasters says, by ID, what is wrong with the masters that are being rebuilt from the others.
+	DamagedMasters map[string]string `json:"damaged_masters,omitempty"`
 	// WorkerCounters has each worker's part of Counters, by its ID. It is nil if an older
 	// master answered.
 	WorkerCounters map[string]Counters `json:"-"`

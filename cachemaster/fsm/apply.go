@@ -23,7 +23,7 @@ type Result struct {
 	Err   error  `json:"-"`
 	Mount *Mount `json:"mount,omitempty"` // of AddUFS and SetUFS
 	JobID string `json:"job_id,omitempty"`
-	Index uint64 `json:"index,omitempty"` // of the entry, for PostNotice and ChangeRule
+	Index uint64 `json:"index,omitempty"` // of the entry, for PostNotice, ChangeRule and a checkpoint
 
 	Tree *api.TreeResult `json:"-"` // of a change of the trees, also of one that was refused
 }

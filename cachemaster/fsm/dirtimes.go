@@ -1,15 +1,15 @@
 package fsm
 
 import (
-	"bytes"
+	"cmp"
 	"encoding/binary"
-	"errors"
 	"fmt"
 	"maps"
 
 	"github.com/cespare/xxhash/v2"
 	"go.etcd.io/bbolt"
 
+	"millrace/cachemaster/internal/records"
 	"millrace/internal/errs"
 	"millrace/internal/feature"
 )
@@ -73,18 +73,15 @@ func (s *Store) DirTime(id DirID) (t int64, err error) {
 	if !s.State().TimedStores[id.Floor().Store] {
 		return 0, nil
 	}
-	s.mu.RLock()
-	defer s.mu.RUnlock()
-	err = s.db.View(func(tx *bbolt.Tx) error {
-		if times := tx.Bucket([]byte(tableDirTimes)); times != nil {
-			t = max(storedTime(times, id), storedTime(times, id.Floor()))
-		}
-		return nil
+	err = s.view(func(tx *bbolt.Tx) error {
+		times := records.Open(tx, tableDirTimes)
+		t = max(storedTime(times, id), storedTime(times, id.Floor()))
+		return times.Err()
 	})
 	return t, err
 }
 
-func storedTime(times *bbolt.Bucket, id DirID) int64 {
+func storedTime(times *records.Table, id DirID) int64 {
 	if b := times.Get(id.key()); len(b) == 8 {
 		return int64(binary.BigEndian.Uint64(b))
 	}
@@ -100,17 +97,14 @@ func (dirTimeTable) changes(c *Command) []change {
 }
 
 func (dirTimeTable) load(tx *bbolt.Tx, s *State) error {
-	times := tx.Bucket([]byte(tableDirTimes))
-	if times == nil {
-		return nil
-	}
-	return times.ForEach(func(key, _ []byte) error {
+	times := records.Open(tx, tableDirTimes)
+	for key := range times.Scan(nil) {
 		if len(key) < 8 {
 			return fmt.Errorf("%s has the short key %x", tableDirTimes, key)
 		}
 		s.noteTimed(DirID{Store: binary.BigEndian.Uint64(key)})
-		return nil
-	})
+	}
+	return times.Err()
 }
 
 func setDirTimes(s *State, w writer, _ uint64, c *SetDirTimes) Result {
@@ -137,43 +131,44 @@ func (s *State) noteTimed(id DirID) {
 
 // raiseDirTimes enters times, and then evicts the oldest beyond limit.
 func raiseDirTimes(tx *bbolt.Tx, all []DirTime, limit uint64) error {
-	times, timesErr := tx.CreateBucketIfNotExists([]byte(tableDirTimes))
-	order, orderErr := tx.CreateBucketIfNotExists([]byte(tableDirOrder))
-	if err := errors.Join(timesErr, orderErr); err != nil {
-		return err
-	}
+	var orderErr error
+	err := records.Change(tx, tableDirTimes, func(times *records.Table) {
+		orderErr = records.Change(tx, tableDirOrder, func(order *records.Table) { raiseIn(times, order, all, limit) })
+	})
+	return cmp.Or(err, orderErr)
+}
+
+func raiseIn(times, order *records.Table, all []DirTime, limit uint64) {
 	count := order.Sequence()
-	raise := func(t DirTime) error {
+	raise := func(t DirTime) {
 		was := DirTime{t.DirID, storedTime(times, t.DirID)}
 		if t.Time <= was.Time {
-			return nil
+			return
 		}
-		if err := times.Put(t.key(), timeBytes(t.Time)); err != nil || t.Dir == 0 {
-			return err
+		if times.Put(t.key(), timeBytes(t.Time)); t.Dir == 0 {
+			return
 		}
 		if was.Time == 0 {
 			count++
 		}
-		return errors.Join(order.Delete(was.orderKey()), order.Put(t.orderKey(), []byte{}))
+		order.Delete(was.orderKey())
+		order.Put(t.orderKey(), nil)
 	}
 	for _, t := range all {
-		if err := raise(t); err != nil {
-			return err
-		}
+		raise(t)
 	}
 	for ; count > limit; count-- {
 		var oldest struct {
 			Time int64
 			ID   DirID
 		}
-		key, _ := order.Cursor().First()
+		key, _ := order.First()
 		if _, err := binary.Decode(key, binary.BigEndian, &oldest); err != nil {
-			return fmt.Errorf("%s %x: %w", tableDirOrder, key, err)
+			break // the table is damaged, which Verify reports
 		}
-		err := errors.Join(order.Delete(bytes.Clone(key)), times.Delete(oldest.ID.key()), raise(DirTime{oldest.ID.Floor(), oldest.Time}))
-		if err != nil {
-			return err
-		}
+		order.Delete(key)
+		times.Delete(oldest.ID.key())
+		raise(DirTime{oldest.ID.Floor(), oldest.Time})
 	}
-	return order.SetSequence(count)
+	order.SetSequence(count)
 }

@@ -26,7 +26,9 @@
 //     its memory alone.
 //   - State values are immutable: a batch makes a new one. The times of
 //     directories and the trees are not part of them, and are read from the file.
-//   - Until a feature was used (see package feature), the file, its snapshots and
-//     the log are those of the first release, byte for byte. From then on their
+//   - All records go through package records. Damage stops the machine, and is never
+//     copied into a snapshot or a backup (verify.go).
+//   - Until a feature was used (see package feature), the first release can read
+//     the file, its snapshots and the log. From then on their
 //     format says so, and a build that lacks one of the features refuses them.
 package fsm

@@ -1,12 +1,11 @@
 package fsm
 
 import (
-	"bytes"
-	"encoding/json"
-	"fmt"
 	"slices"
 
 	"go.etcd.io/bbolt"
+
+	"millrace/cachemaster/internal/records"
 )
 
 // Earlier returns the IDs that an under-store had when it was bound with blocks of that size,
@@ -15,14 +14,12 @@ import (
 func (s *Store) Earlier(uri string, blockSize int64) ([]uint64, error) {
 	var ids []uint64
 	prefix, st := []byte(scopeAddUFS), s.State()
-	s.mu.RLock()
-	defer s.mu.RUnlock()
-	err := s.db.View(func(tx *bbolt.Tx) error {
-		c := tx.Bucket([]byte(tableKeys)).Cursor()
-		for k, b := c.Seek(prefix); bytes.HasPrefix(k, prefix); k, b = c.Next() {
-			var r keyRecord
-			if err := json.Unmarshal(b, &r); err != nil {
-				return fmt.Errorf("idempotency key %q: %w", k, err)
+	err := s.view(func(tx *bbolt.Tx) error {
+		keys := records.Open(tx, tableKeys)
+		for _, b := range keys.Scan(prefix) {
+			r, err := decode[keyRecord](tx, tableKeys, b)
+			if err != nil {
+				return err
 			}
 			m := r.Result.Mount
 			if m == nil || m.URI != uri || m.BlockSize != blockSize || slices.Contains(ids, m.ID) {
@@ -32,7 +29,7 @@ func (s *Store) Earlier(uri string, blockSize int64) ([]uint64, error) {
 				ids = append(ids, m.ID)
 			}
 		}
-		return nil
+		return keys.Err()
 	})
 	slices.Sort(ids)
 	slices.Reverse(ids)

@@ -2,7 +2,8 @@ package fsm
 
 import (
 	"bytes"
-	"errors"
+	"cmp"
+	"context"
 	"fmt"
 	"iter"
 	"math"
@@ -10,6 +11,7 @@ import (
 
 	"go.etcd.io/bbolt"
 
+	"millrace/cachemaster/internal/records"
 	"millrace/cachemaster/tree"
 )
 
@@ -41,35 +43,39 @@ func (s *Store) Export() (st *State, tables []Table, err error) {
 }
 
 // ExportInParts gives take what Export returns, but the table of the trees apart and in parts.
-// The state machine goes on meanwhile.
+// The state machine goes on meanwhile. All is verified first; after an error, what take was given is void.
 func (s *Store) ExportInParts(take func(st *State, tables []Table, trees iter.Seq[Table]) error) error {
 	tx, err := s.beginCopy()
 	if err != nil {
 		return fmt.Errorf("read state machine %s: %w", s.path, err)
 	}
 	defer func() { _ = tx.Rollback() }() // it only reads
-	st, tables := emptyState(), []Table(nil)
-	if err := st.read(tx); err != nil {
-		return fmt.Errorf("read state machine %s: %w", s.path, err)
+	st := emptyState()
+	if err := s.verify(context.Background(), tx); err != nil {
+		return err
 	}
-	names := tx.Cursor()
-	for name, _ := names.First(); name != nil; name, _ = names.Next() {
-		if string(name) != tree.Bucket {
-			tables = slices.AppendSeq(tables, partsOf(tx, string(name), math.MaxInt))
+	names, err := records.Names(tx)
+	if err = cmp.Or(err, st.read(tx)); err != nil {
+		return s.checked(fmt.Errorf("read state machine %s: %w", s.path, err))
+	}
+	var tables []Table
+	trees := func(func(Table) bool) {}
+	for _, name := range names {
+		if name == tree.Bucket {
+			trees = s.partsOf(tx, name, partBytes)
+		} else {
+			tables = slices.AppendSeq(tables, s.partsOf(tx, name, math.MaxInt))
 		}
 	}
-	return take(st, tables, partsOf(tx, tree.Bucket, partBytes))
+	return cmp.Or(take(st, tables, trees), s.Err())
 }
 
-// partsOf yields a table, if there is one, in parts of about so many bytes.
-func partsOf(tx *bbolt.Tx, name string, limit int) iter.Seq[Table] {
+// partsOf yields a table in parts of about so many bytes. Damage ends it, and stops the machine.
+func (s *Store) partsOf(tx *bbolt.Tx, name string, limit int) iter.Seq[Table] {
 	return func(yield func(Table) bool) {
-		b := tx.Bucket([]byte(name))
-		if b == nil {
-			return
-		}
-		t, c, n := Table{Name: name, Sequence: b.Sequence()}, b.Cursor(), 0
-		for k, v := c.First(); k != nil; k, v = c.Next() {
+		stored := records.Open(tx, name)
+		t, n := Table{Name: name, Sequence: stored.Sequence()}, 0
+		for k, v := range stored.Scan(nil) {
 			t.Records = append(t.Records, Record{Key: bytes.Clone(k), Value: bytes.Clone(v)})
 			if n += len(k) + len(v); n >= limit {
 				if !yield(t) {
@@ -78,7 +84,9 @@ func partsOf(tx *bbolt.Tx, name string, limit int) iter.Seq[Table] {
 				t.Records, n = nil, 0
 			}
 		}
-		yield(t)
+		if s.checked(stored.Err()) == nil {
+			yield(t)
+		}
 	}
 }
 
@@ -86,18 +94,18 @@ func partsOf(tx *bbolt.Tx, name string, limit int) iter.Seq[Table] {
 func (s *Store) Import(tables []Table) error {
 	return s.rewrite(func(tx *bbolt.Tx) error {
 		for _, t := range tables {
-			b, err := tx.CreateBucketIfNotExists([]byte(t.Name))
+			if t.Name == records.Summaries { // which an earlier release takes for a table
+				continue
+			}
+			err := records.Change(tx, t.Name, func(into *records.Table) {
+				into.Pack() // the records come in order
+				into.SetSequence(t.Sequence)
+				for _, r := range t.Records {
+					into.Put(r.Key, r.Value)
+				}
+			})
 			if err != nil {
 				return err
-			}
-			b.FillPercent = 0.9 // the records come in order
-			if err := b.SetSequence(t.Sequence); err != nil {
-				return err
-			}
-			for _, r := range t.Records {
-				if err := b.Put(r.Key, r.Value); err != nil {
-					return err
-				}
 			}
 		}
 		return nil
@@ -115,11 +123,11 @@ func (s *Store) rewrite(change func(*bbolt.Tx) error) error {
 	}
 	next := emptyState()
 	defer s.dropOverlay()
-	err := s.db.Update(func(tx *bbolt.Tx) error {
+	err := commit(s.db, func(tx *bbolt.Tx) error {
 		if err := change(tx); err != nil {
 			return err
 		}
-		return errors.Join(s.overlay.Store(tx), next.read(tx))
+		return cmp.Or(s.overlay.Store(tx), next.read(tx), addChecksums(tx, next, math.MaxInt))
 	})
 	if err == nil {
 		s.state.Store(next)

@@ -12,6 +12,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"go.etcd.io/bbolt"
 
+	"millrace/cachemaster/internal/records"
 	"millrace/internal/errs"
 	"millrace/internal/feature"
 )
@@ -30,14 +31,14 @@ func metaRecord(t *testing.T, s *Store) string {
 	return record
 }
 
-// TestFirstFormat: until a feature is used, the file is what the first release
-// wrote, byte for byte; from then on its format says so.
+// TestFirstFormat: until a feature is used, the meta record is that of the first
+// release, with a field that it ignores; from then on its format says so.
 func TestFirstFormat(t *testing.T) {
 	t.Parallel()
 	s := open(t, filepath.Join(t.TempDir(), "s.db"))
 	mustApply(t, s, entries(t, 3, samples()[:14]...)...)
 	const first = `{"format":1,"index":16,"term":1,"cluster_id":"01CLUSTER","mounts_version":3,"last_mount_id":2,` +
-		`"invalidated_index":7,"placement_epoch":5,"whole_file_limit":67108864,"jobs_index":15}`
+		`"invalidated_index":7,"placement_epoch":5,"whole_file_limit":67108864,"jobs_index":15,"summaries":true}`
 	if d := cmp.Diff(first, metaRecord(t, s)); d != "" {
 		t.Errorf("meta record: (-want +got)\n%s", d)
 	}
@@ -80,6 +81,7 @@ func TestNewerState(t *testing.T) {
 	t.Parallel()
 	for _, tc := range []struct{ name, meta, says, hint string }{
 		{"format", `{"format":3,"more":true}`, "format 3, this release reads formats 1 and 2", "use the release that wrote it"},
+		{"summaries", `{"format":3,"summaries":true}`, "format 3, this release reads formats 1 and 2", "use the release that wrote it"},
 		{
 			"feature", `{"format":2,"features":[{"name":"ufs-set"},{"name":"time-travel","version":"v9"}]}`,
 			"the cluster has used the feature time-travel, which this release lacks", "use a release that has it, as version v9 does",
@@ -88,12 +90,12 @@ func TestNewerState(t *testing.T) {
 		t.Run(tc.name, func(t *testing.T) {
 			t.Parallel()
 			newer := filepath.Join(t.TempDir(), "newer")
-			db, err := openFile(newer)
+			db, err := openFile(newer, 0)
 			if err != nil {
 				t.Fatal(err)
 			}
 			err = db.Update(func(tx *bbolt.Tx) error {
-				return tx.Bucket([]byte(tableMeta)).Put([]byte(metaKey), []byte(tc.meta))
+				return records.Change(tx, tableMeta, func(t *records.Table) { t.Put([]byte(metaKey), []byte(tc.meta)) })
 			})
 			if err = errors.Join(err, db.Close()); err != nil {
 				t.Fatal(err)

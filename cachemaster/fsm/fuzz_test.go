@@ -6,6 +6,8 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 	"go.etcd.io/bbolt"
+
+	"millrace/cachemaster/internal/records"
 )
 
 // FuzzLoad: whatever the records of a state machine's file hold, its own or a
@@ -16,7 +18,7 @@ func FuzzLoad(f *testing.F) {
 	f.Add([]byte(`{"format":3}`), []byte(`null`), []byte(`[]`), []byte(``))
 	f.Add([]byte(`{"format":2,"features":[{"name":"ufs-set"},{}]}`), []byte(`{}`), []byte(`{}`), []byte(`{}`))
 	f.Add([]byte(`no JSON`), []byte(`0`), []byte(`0`), []byte(`0`))
-	db, err := openFile(filepath.Join(f.TempDir(), "state"))
+	db, err := openFile(filepath.Join(f.TempDir(), "state"), 0)
 	if err != nil {
 		f.Fatal(err)
 	}
@@ -29,7 +31,7 @@ func FuzzLoad(f *testing.F) {
 	f.Fuzz(func(t *testing.T, meta, mount, worker, job []byte) {
 		err := db.Update(func(tx *bbolt.Tx) error {
 			for table, b := range map[string][]byte{tableMeta: meta, tableMounts: mount, tableWorkers: worker, tableJobs: job} {
-				if err := tx.Bucket([]byte(table)).Put([]byte(metaKey), b); err != nil {
+				if err := records.Change(tx, table, func(t *records.Table) { t.Put([]byte(metaKey), b) }); err != nil {
 					return err
 				}
 			}
@@ -38,7 +40,8 @@ func FuzzLoad(f *testing.F) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if st, err := load(db); err == nil && (len(st.Mounts) != 1 || len(st.Workers) != 1 || len(st.Jobs) != 1) {
+		st := emptyState()
+		if err := db.View(st.read); err == nil && (len(st.Mounts) != 1 || len(st.Workers) != 1 || len(st.Jobs) != 1) {
 			t.Errorf("%d mounts, %d workers, %d jobs were read, want one of each", len(st.Mounts), len(st.Workers), len(st.Jobs))
 		}
 	})

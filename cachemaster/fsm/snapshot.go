@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -10,14 +11,14 @@ import (
 	"github.com/hashicorp/raft"
 	"go.etcd.io/bbolt"
 
-	"millrace/internal/errs"
 	"millrace/internal/vfs"
 )
 
 // snapshot is one read transaction: a cut of the file that later writes do
 // not touch.
 type snapshot struct {
-	tx *bbolt.Tx
+	store *Store
+	tx    *bbolt.Tx
 }
 
 // Snapshot begins a snapshot.
@@ -26,12 +27,16 @@ func (s *Store) Snapshot() (raft.FSMSnapshot, error) {
 	if err != nil {
 		return nil, fmt.Errorf("begin snapshot: %w", err)
 	}
-	return &snapshot{tx: tx}, nil
+	return &snapshot{store: s, tx: tx}, nil
 }
 
-// Persist streams the file as it was when the snapshot began.
+// Persist streams the file as it was when the snapshot began, unless it is damaged.
 func (s *snapshot) Persist(sink raft.SnapshotSink) error {
-	if _, err := s.tx.WriteTo(sink); err != nil {
+	err := s.store.verify(context.Background(), s.tx)
+	if err == nil {
+		_, err = s.tx.WriteTo(sink)
+	}
+	if err != nil {
 		return errors.Join(fmt.Errorf("write snapshot: %w", err), sink.Cancel())
 	}
 	return sink.Close()
@@ -43,20 +48,19 @@ func (s *snapshot) Release() {
 	_ = s.tx.Rollback()
 }
 
-// Restore replaces the file by a snapshot. The new file is complete and
-// synced before it takes the place of the old one.
+// Restore replaces the file by a snapshot. The new file is complete,
+// verified and synced before it takes the place of the old one.
 func (s *Store) Restore(r io.ReadCloser) error {
 	tmp := s.path + ".restore"
 	if err := writeFile(tmp, r); err != nil {
 		return errors.Join(fmt.Errorf("restore snapshot: %w", err), remove(tmp))
 	}
-	db, err := openFile(tmp)
-	if err != nil {
-		return errors.Join(err, remove(tmp))
+	db, next, err := openState(tmp, 0)
+	if err == nil {
+		err = db.Close()
 	}
-	next, err := load(db)
-	if err = errors.Join(err, db.Close()); err != nil {
-		return errors.Join(errs.Wrap(err, "restore snapshot", tmp), remove(tmp))
+	if err != nil {
+		return errors.Join(fmt.Errorf("restore snapshot: %w", err), remove(tmp))
 	}
 	s.applying.Lock()
 	defer s.applying.Unlock()
@@ -85,7 +89,7 @@ func (s *Store) replace(tmp string) error {
 	if err == nil {
 		err = vfs.OS().SyncDir(filepath.Dir(s.path))
 	}
-	db, openErr := openFile(s.path)
+	db, openErr := openFile(s.path, verifiedAtStart)
 	if openErr == nil {
 		s.db = db
 	}

@@ -11,6 +11,8 @@ import (
 
 	"millrace/api"
 	"millrace/block"
+	"millrace/cachemaster/internal/damage"
+	"millrace/cachemaster/internal/records"
 	"millrace/cachemaster/tree"
 	"millrace/internal/errs"
 )
@@ -80,9 +82,26 @@ func applyTreeOp(w *txWriter, l *raft.Log) (r Result, _ error) {
 func (w *txWriter) changeTrees(change func(*tree.Tx) error) error {
 	t := w.store.overlay.Begin(w.tx)
 	t.CountFrom(w.index) // above the numbers of trees that a restore has lost
-	err := change(t)
-	w.err = cmp.Or(w.err, t.Err())
+	err := w.store.useTrees(w.tx, t, change)
+	if t.Err() != nil || damage.In(err) != nil {
+		w.err = cmp.Or(w.err, err)
+	}
 	return err
+}
+
+// useTrees calls use, and stops the machine if that meets damage. The tables read as empty from
+// there on, which may make use panic.
+func (s *Store) useTrees(tx *bbolt.Tx, t *tree.Tx, use func(*tree.Tx) error) (err error) {
+	if err := records.CheckRoot(tx); err != nil {
+		return s.fail(err)
+	}
+	defer func() {
+		if damage.In(t.Err()) != nil {
+			_ = recover()
+		}
+		err = cmp.Or(s.checked(t.Err()), err)
+	}()
+	return use(t)
 }
 
 // Trees calls read with the trees as they are now. They do not change meanwhile, so it must be fast.
@@ -94,8 +113,7 @@ func (s *Store) Trees(read func(*tree.Tx) error) error {
 	return s.db.View(func(tx *bbolt.Tx) error {
 		t := s.overlay.Begin(tx)
 		t.Grants = s.State()
-		err := read(t)
-		return cmp.Or(t.Err(), err, s.Err())
+		return cmp.Or(s.useTrees(tx, t, read), s.Err())
 	})
 }
 
@@ -113,8 +131,7 @@ func (s *Store) TreesAtOnce(read func(*tree.Tx) error) error {
 	}
 	t := rows.Begin(tx)
 	t.Grants = s.State()
-	err = read(t)
-	return cmp.Or(tx.Rollback(), t.Err(), err, s.Err())
+	return cmp.Or(s.useTrees(tx, t, read), tx.Rollback(), s.Err())
 }
 
 // updateOverlay makes changes to the trees alone, which leave the state next. The caller holds
@@ -160,7 +177,7 @@ func (s *Store) startWrite(st *State) {
 	s.writing = write
 	go func() {
 		defer close(write.ended)
-		if err := s.db.Update(func(tx *bbolt.Tx) error { return storeTrees(tx, write.rows, st) }); err != nil {
+		if err := commit(s.db, func(tx *bbolt.Tx) error { return storeTrees(tx, write.rows, st) }); err != nil {
 			_ = s.fail(fmt.Errorf("write the trees: %w", err)) // finishWrite returns it
 		}
 	}()
@@ -181,9 +198,9 @@ func (s *Store) finishWrite() error {
 }
 
 func storeTrees(tx *bbolt.Tx, rows *tree.Overlay, st *State) error {
-	w := &txWriter{tx: tx}
+	w := &txWriter{tx: tx, err: records.CheckRoot(tx)}
 	w.put(tableMeta, metaKey, metaOf(st))
-	return errors.Join(w.err, rows.Store(tx))
+	return cmp.Or(w.err, rows.Store(tx), addChecksums(tx, st, checksumsAtOnce))
 }
 
 // update makes changes in one transaction, which also takes the overlay and the state that the
@@ -192,7 +209,7 @@ func (s *Store) update(next *State, change func(*txWriter) error) error {
 	if err := s.finishWrite(); err != nil {
 		return err
 	}
-	err := s.db.Update(func(tx *bbolt.Tx) error {
+	err := commit(s.db, func(tx *bbolt.Tx) error {
 		w := &txWriter{tx: tx, store: s}
 		s.treesMu.Lock()
 		err := change(w)
@@ -231,7 +248,7 @@ func (s *Store) beginCopy() (*bbolt.Tx, error) {
 	defer s.applying.Unlock()
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	if err := s.flush(); err != nil {
+	if err := cmp.Or(s.flush(), s.Err()); err != nil {
 		return nil, err
 	}
 	return s.db.Begin(false)

@@ -2,11 +2,14 @@ package tree
 
 import (
 	"bytes"
+	"cmp"
 	"iter"
 	"strings"
 
 	"github.com/tidwall/btree"
 	"go.etcd.io/bbolt"
+
+	"millrace/cachemaster/internal/records"
 )
 
 // Bucket is the name of the tables' bucket.
@@ -53,24 +56,21 @@ func (o *Overlay) Forget(stored *Overlay) {
 }
 
 // Store writes the changes. After the commit the caller empties the overlay, or calls Forget.
-func (o *Overlay) Store(tx *bbolt.Tx) (err error) {
+func (o *Overlay) Store(tx *bbolt.Tx) error {
 	if o.Empty() {
 		return nil
 	}
-	b, err := tx.CreateBucketIfNotExists([]byte(Bucket))
-	if err != nil {
-		return err
-	}
-	b.FillPercent = 0.9 // most keys rise
-	o.rows.Scan(func(key string, value []byte) bool {
-		if value == nil {
-			err = b.Delete([]byte(key))
-		} else {
-			err = b.Put([]byte(key), value)
-		}
-		return err == nil
+	return records.Change(tx, Bucket, func(file *records.Table) {
+		file.Pack()
+		o.rows.Scan(func(key string, value []byte) bool {
+			if value == nil {
+				file.Delete([]byte(key))
+			} else {
+				file.Put([]byte(key), value)
+			}
+			return true
+		})
 	})
-	return err
 }
 
 // Tx is the tables as the file and an overlay have them together. It lasts as long as the file's
@@ -80,7 +80,7 @@ type Tx struct {
 	Grants Grants
 
 	overlay *Overlay
-	bucket  *bbolt.Bucket // nil before the first write
+	file    *records.Table
 	undo    []undoRow
 	err     error
 
@@ -97,18 +97,18 @@ type undoRow struct {
 
 // Begin returns the tables. file may be a transaction that only reads.
 func (o *Overlay) Begin(file *bbolt.Tx) *Tx {
-	return &Tx{overlay: o, bucket: file.Bucket([]byte(Bucket))}
+	return &Tx{overlay: o, file: records.Open(file, Bucket)}
 }
 
 // Err returns the first damage that the transaction has met. All that it said is void then.
-func (t *Tx) Err() error { return t.err }
+func (t *Tx) Err() error { return cmp.Or(t.file.Err(), t.err) }
 
 // get returns nil for a missing key. The value must not be changed or kept.
 func (t *Tx) get(key string) []byte {
-	if value, ok := t.overlay.rows.Get(key); ok || t.bucket == nil {
+	if value, ok := t.overlay.rows.Get(key); ok {
 		return value
 	}
-	return t.bucket.Get([]byte(key))
+	return t.file.Get([]byte(key))
 }
 
 func (t *Tx) put(key string, value []byte) {
@@ -144,12 +144,8 @@ func (t *Tx) atomically(change func() error) error {
 // yields that rest. The tables must not be changed meanwhile.
 func (t *Tx) scan(prefix, from string) iter.Seq2[string, []byte] {
 	return func(yield func(string, []byte) bool) {
-		var file *bbolt.Cursor
-		var fileKey, fileValue []byte
-		if t.bucket != nil {
-			file = t.bucket.Cursor()
-			fileKey, fileValue = file.Seek([]byte(prefix + from))
-		}
+		file := t.file.Cursor()
+		fileKey, fileValue := file.Seek([]byte(prefix + from))
 		memory := t.overlay.rows.Iter()
 		for inMemory := memory.Seek(prefix + from); inMemory || fileKey != nil; {
 			key, value := string(fileKey), fileValue

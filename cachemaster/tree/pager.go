@@ -7,6 +7,7 @@ import (
 	"millrace/api"
 	"millrace/api/wire"
 	"millrace/block"
+	"millrace/cachemaster/internal/records"
 )
 
 // pageRows bounds the rows that a Pager yields in one transaction.
@@ -50,7 +51,7 @@ func (p *Pager) Tx() *Tx {
 		p.tx, _ = next()
 	}
 	if p.tx == nil {
-		return &Tx{overlay: new(Overlay)}
+		return &Tx{overlay: new(Overlay), file: new(records.Table)}
 	}
 	return p.tx
 }

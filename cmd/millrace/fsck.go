@@ -23,7 +23,8 @@ and writers go on meanwhile, and Ctrl-C stops it. Objects in an under-store are 
 those that snapshots and clones are read from are looked up.
 
 Without PATH it checks all such under-stores, and also finds records that no path leads to
-and replicas on the workers' disks that belong to no segment.
+and replicas on the workers' disks that belong to no segment. Each master then verifies its
+own files, and the leader compares their states. A damaged master is rebuilt.
 
 It exits 1 if a file cannot be read whole, or the tree is inconsistent. With -o json it prints
 one object a line; the last has the kind "summary".`,
@@ -125,13 +126,13 @@ func fsckText(s *client.FsckSummary, o client.FsckOptions, listed map[string]int
 		unreferenced = "none was removed"
 	}
 	for _, line := range []struct{ kind, one, many, advice string }{
-		{client.FsckInconsistent, "inconsistency in the tree", "inconsistencies in the tree", "keep this output, and back up the masters"},
+		{client.FsckInconsistent, "inconsistency in the tree", "inconsistencies in the tree", "keep this output, run fsck again, and back up the masters"},
 		{client.FsckDamaged, "file is damaged", "files are damaged", "write each again, or remove it"},
 		{client.FsckUnavailable, "file is unavailable", "files are unavailable", "start the workers that are down"},
 		{client.FsckSuspect, "file may be damaged", "files may be damaged", "run fsck without --quick"},
 		{client.FsckDegraded, "file has too few copies", "files have too few copies", "millrace status shows the repair"},
 		{client.FsckBadReplica, "replica is damaged or missing", "replicas are damaged or missing", "the masters replace those that have a good copy"},
-		{client.FsckUnchecked, "check got no answer", "checks got no answer", "millrace status shows which worker or under-store is down"},
+		{client.FsckUnchecked, "check got no answer", "checks got no answer", "millrace status shows which master, worker or under-store is down"},
 		{client.FsckUnreferenced, "replica belongs to no segment", "replicas belong to no segment", unreferenced},
 	} {
 		if n := s.Found[line.kind]; n > listed[line.kind] && line.kind != client.FsckUnreferenced {

@@ -36,6 +36,13 @@ groups:
         annotations:
           summary: 'The masters have started from an old image of their directories, and serve nothing.'
           description: 'Start them on their newest directories, or accept the loss with "millrace masters recover".'
+      - alert: MillraceMasterDamaged
+        expr: millrace_master_damage_timestamp_seconds > 0 and time() - millrace_master_damage_timestamp_seconds < 86400
+        labels:
+          severity: warning
+        annotations:
+          summary: 'The master at {{ $labels.instance }} has found its files or its state damaged in the last day.'
+          description: 'It repairs itself. Its log has the cause; check the disk and the memory of its host.'
       - alert: MillraceDuplicateWorker
         expr: max by (job, namespace) (millrace_master_duplicate_workers) > 0
         for: 1m

@@ -15,6 +15,9 @@ tests:
       - {series: 'millrace_master_leader{job="millrace-healthy",pod="follower"}', values: 0+0x90}
       - {series: 'millrace_master_leader{job="millrace-failing"}', values: 0+0x90}
       - {series: 'millrace_master_leader{job="millrace-failing",pod="follower"}', values: 0+0x90}
+      # MillraceMasterDamaged
+      - {series: 'millrace_master_damage_timestamp_seconds{job="millrace-healthy"}', values: 0+0x90}
+      - {series: 'millrace_master_damage_timestamp_seconds{job="millrace-failing"}', values: 60+0x90}
       # MillraceMastersFromOldImage
       - {series: 'millrace_master_old_image{job="millrace-healthy"}', values: 0+0x90}
       - {series: 'millrace_master_old_image{job="millrace-failing"}', values: 1+0x90}
@@ -123,6 +126,7 @@ tests:
           - {labels: '{alertname="MillraceProcessDown",job="millrace-failing"}', value: 1}
           - {labels: '{alertname="MillraceNotReady",job="millrace-failing"}', value: 1}
           - {labels: '{alertname="MillraceNoLeader",job="millrace-failing"}', value: 1}
+          - {labels: '{alertname="MillraceMasterDamaged",job="millrace-failing"}', value: 1}
           - {labels: '{alertname="MillraceMastersFromOldImage",job="millrace-failing"}', value: 1}
           - {labels: '{alertname="MillraceDuplicateWorker",job="millrace-failing"}', value: 1}
           - {labels: '{alertname="MillraceNoLiveWorker",job="millrace-failing"}', value: 1}

@@ -1,6 +1,7 @@
 package health
 
 import (
+	"maps"
 	"slices"
 
 	"millrace/client"
@@ -8,7 +9,7 @@ import (
 )
 
 // Faults returns the problems and warnings that a status shows by itself.
-func Faults(st *client.Status) Findings { return slices.Concat(imageFaults(st), NativeFaults(st)) }
+func Faults(st *client.Status) Findings { return slices.Concat(imageFaults(st), damageFaults(st), NativeFaults(st)) }
 
 // imageFaults names the members that run on copies of data directories.
 func imageFaults(st *client.Status) (f Findings) {
@@ -22,6 +23,15 @@ func imageFaults(st *client.Status) (f Findings) {
 			f.Warn("ID of worker "+w.ID, "a second process runs with it at "+text.Printable(w.Duplicate)+", and is refused",
 				"if that one's data directory is a clone, stop it and empty the directory; else stop the other, and restart it")
 		}
+	}
+	return f
+}
+
+// damageFaults names the masters that are being rebuilt.
+func damageFaults(st *client.Status) (f Findings) {
+	for _, id := range slices.Sorted(maps.Keys(st.DamagedMasters)) {
+		f.Warn("state of master "+id, "it is being rebuilt from the others: "+text.Printable(st.DamagedMasters[id]),
+			"keep the other masters running, and check the disk and the memory of its host")
 	}
 	return f
 }

@@ -91,6 +91,8 @@ const (
 	Savepoints = "savepoints"
 	// Epochs has each leader begin an epoch, by which workers tell the histories of masters apart.
 	Epochs = "epochs"
+	// Checksums has each record of the masters' state end with a checksum.
+	Checksums = "checksums"
 )
 
 // Feature is something that all members of some kinds must know before it is
@@ -146,6 +148,7 @@ func All() []Feature {
 		{Name: Allocation, Does: "has fallocate, copy_file_range and O_TMPFILE in trees"},
 		{Name: Savepoints, Does: "lets open files outlive their workers", Workers: true},
 		{Name: Epochs, Does: "recognizes masters that start from an old image", Workers: true},
+		{Name: Checksums, Does: "checks each record of the masters' state when it is read"},
 	}
 }
 

@@ -24,6 +24,7 @@
 //     and of any worker answers EIO, or ENOSPC, to reads and writes.
 //   - Images: all masters, or a worker, start from old copies of their directories; a clone of a
 //     worker starts; a worker starts without the disk of its segments (images.go).
+//   - A bit flips in a master's state or in its Raft log. No master may report any other damage.
 //   - Native data: a bit of a replica flips. After that, and after a worker's disk was
 //     lost or has failed, no other worker's is touched until all has three copies again.
 //   - The network: the leader alone; the leader with half of the workers;
@@ -41,7 +42,7 @@
 // One of each of the four groups, masters, workers, under-stores and disks, goes
 // wrong at a time, so that a majority of the masters and two workers are well, and
 // most of the time all but two processes. The power cut of all and old masters are the exceptions.
-// They, the other images, a lost disk and a flipped bit of a replica happen once more at the end.
+// They, the other images, a lost disk and flipped bits of a replica and of a master happen once more at the end.
 //
 // # What is checked
 //

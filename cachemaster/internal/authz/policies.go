@@ -132,6 +132,8 @@ func policies() map[string]policy {
 		api.GroupService_AddMaster_FullMethodName:          operating,
 		api.GroupService_RemoveMaster_FullMethodName:       operating,
 		api.GroupService_TransferLeadership_FullMethodName: operating,
+		api.IntegrityService_CheckState_FullMethodName:     masters,
+		api.IntegrityService_RejectState_FullMethodName:    {role: security.Master, audited: true},
 
 		api.AccessService_GetPass_FullMethodName:         anyone,
 		api.AccessService_RightsOf_FullMethodName:        {needs: mayAskRights},

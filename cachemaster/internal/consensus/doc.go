@@ -7,6 +7,8 @@
 //     The next start reads what is on the disk. A full disk is not such a failure.
 //   - The log is bounded by SnapshotEntries, TrailingEntries and two snapshots. Both
 //     numbers grow with a large state (snapshots.go).
+//   - Entries, term, vote, snapshots and the origin have checksums, which earlier releases ignore.
+//     What does not match is never returned, applied or sent; the error is a damage.Error.
 //   - Only nodes of one generation connect to each other (see Origin).
 //   - A "not leader" error is returned only for a change that will never be committed.
 package consensus

@@ -34,7 +34,6 @@ const (
 const (
 	raftPool    = 3               // idle connections to each other master
 	raftTimeout = 5 * time.Second // of one Raft message
-	boltTimeout = 2 * time.Second // to wait for another process's lock
 )
 
 // Config tunes a node. The fields are explained at cachemaster.Config.
@@ -73,7 +72,7 @@ type Node struct {
 	logDB *raftLog
 	trans *raft.NetworkTransport
 	conns *streamLayer
-	snaps raft.SnapshotStore
+	snaps *snapshotStore
 	conf  *raft.Config
 	raft  *raft.Raft // nil before Start
 
@@ -86,29 +85,36 @@ type Node struct {
 // New returns a node that has not touched the disk yet.
 func New(cfg Config, deps Deps) *Node { return &Node{cfg: cfg, deps: deps} }
 
-// Open opens the data directory. Close must be called, also if it fails.
-func (n *Node) Open() (err error) {
-	if n.id, err = masterID(n.cfg.ID, n.deps.Dir); err != nil {
-		return err
-	}
-	logger := newRaftLogger(n.deps.Log)
-	if n.logDB, err = openRaftLog(n.deps.Dir); err != nil {
-		return err
-	}
-	if n.snaps, err = raft.NewFileSnapshotStoreWithLogger(n.deps.Dir, keptSnapshots, logger); err != nil {
-		return fmt.Errorf("open Raft snapshots: %w", err)
-	}
-	newer, err := snapshotAfter(n.snaps, n.deps.Applied())
-	if err != nil {
-		return err
-	}
-	n.conf = raftConfig(n.cfg, n.id)
-	n.conf.Logger, n.conf.NoSnapshotRestoreOnStart = logger, newer == nil
+// Identify gives the node its ID and its address, and leaves Raft's files alone. Close must be called.
+func (n *Node) Identify() (err error) {
 	advertise := n.deps.Listener.Addr()
 	if n.cfg.Advertise != "" {
 		advertise = namedAddr(n.cfg.Advertise)
 	}
 	n.conns = newStreamLayer(n.deps.Listener, advertise, n.deps.Security)
+	n.id, err = masterID(n.cfg.ID, n.deps.Dir)
+	return err
+}
+
+// Open is Identify, and then opens and verifies the data directory. Close must be called, also if it fails.
+func (n *Node) Open() (err error) {
+	if err := n.Identify(); err != nil {
+		return err
+	}
+	n.conf = raftConfig(n.cfg, n.id)
+	n.conf.Logger = newRaftLogger(n.deps.Log)
+	if n.logDB, err = openRaftLog(n.deps.Dir); err != nil {
+		return err
+	}
+	if n.snaps, err = openSnapshots(n.deps.Dir, keptSnapshots, n.conf.Logger); err != nil {
+		return err
+	}
+	if err := n.snaps.dropDamaged(false); err != nil {
+		return err
+	}
+	if err := n.checkStored(); err != nil {
+		return err
+	}
 	return markDisk(n.deps.Dir)
 }
 
@@ -126,6 +132,8 @@ func raftConfig(cfg Config, id string) *raft.Config {
 	conf.SnapshotInterval = cfg.SnapshotInterval
 	conf.TrailingLogs = cfg.TrailingEntries
 	conf.NoLegacyTelemetry = true
+	// Start does that, if it is needed. The library would fall back on an older one.
+	conf.NoSnapshotRestoreOnStart = true
 	// A batch of log entries is one write to the disk.
 	conf.BatchApplyCh = true
 	// A leader that is removed hands over first; the process goes on, to say so.
@@ -145,6 +153,10 @@ func (n *Node) Empty() (bool, error) {
 // Start joins the group. With voters it bootstraps a new one; without, an empty node
 // waits to be added.
 func (n *Node) Start(voters []raft.Server) (err error) {
+	if _, err := n.snaps.restoreAfter(n.deps.Applied(), n.deps.FSM); err != nil {
+		return err
+	}
+	log := liveLog{checkedLog: n.logDB.checked(), node: n}
 	n.trans = raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
 		Stream: n.conns, MaxPool: raftPool, Timeout: raftTimeout, Logger: n.conf.Logger,
 		// No pipelines: in one whose follower turned away, the library's sender
@@ -154,11 +166,11 @@ func (n *Node) Start(voters []raft.Server) (err error) {
 	})
 	if len(voters) > 0 {
 		group := raft.Configuration{Servers: voters}
-		if err := raft.BootstrapCluster(n.conf, n.logDB, n.logDB, n.snaps, n.trans, group); err != nil {
+		if err := raft.BootstrapCluster(n.conf, log, n.logDB, n.snaps, n.trans, group); err != nil {
 			return fmt.Errorf("bootstrap Raft group: %w", err)
 		}
 	}
-	if n.raft, err = raft.NewRaft(n.conf, n.deps.FSM, n.logDB, n.logDB, n.snaps, n.trans); err != nil {
+	if n.raft, err = raft.NewRaft(n.conf, n.deps.FSM, log, n.logDB, n.snaps, n.trans); err != nil {
 		return fmt.Errorf("start Raft: %w", err)
 	}
 	n.deps.Log.Debug("raft started", "id", n.id, "address", n.Address())
@@ -179,7 +191,12 @@ func (n *Node) Run(ctx context.Context, c await.Clock) {
 }
 
 // Failed is closed when the log takes no more writes, for a reason that Err gives.
-func (n *Node) Failed() <-chan struct{} { return n.logDB.Failed() }
+func (n *Node) Failed() <-chan struct{} {
+	if n.logDB == nil {
+		return nil
+	}
+	return n.logDB.Failed()
+}
 
 // Err returns why the log takes no more writes, or nil.
 func (n *Node) Err() error { return n.logDB.Err() }

@@ -8,10 +8,8 @@ import (
 	"os"
 	"path/filepath"
 
-	"github.com/google/renameio/v2"
-
+	"millrace/cachemaster/internal/damage"
 	"millrace/internal/errs"
-	"millrace/internal/vfs"
 )
 
 // originFile holds the Origin in the data directory.
@@ -52,6 +50,9 @@ func ReadOrigin(dir string) (Origin, error) {
 	if err != nil {
 		return Origin{}, errs.Wrap(err, "read", path)
 	}
+	if err := damage.CheckJSON(path, b); err != nil {
+		return Origin{}, err
+	}
 	var f Origin
 	if err := json.Unmarshal(b, &f); err != nil {
 		return Origin{}, errs.E(errs.Corrupt, "read", path, err)
@@ -65,10 +66,7 @@ func (o Origin) Write(dir string) error {
 	if err != nil {
 		return errs.Wrap(err, "encode the group's origin in", dir)
 	}
-	if err = renameio.WriteFile(filepath.Join(dir, originFile), append(b, '\n'), 0o600); err == nil {
-		err = vfs.OS().SyncDir(dir)
-	}
-	return errs.Wrap(err, "write the group's origin in", dir)
+	return errs.Wrap(damage.WriteJSON(filepath.Join(dir, originFile), b), "write the group's origin in", dir)
 }
 
 // Generation returns Origin.Generation, once JoinGeneration was called.

@@ -28,7 +28,7 @@ func (c Config) snapshotPace(stateBytes uint64) (between, trailing uint64) {
 		max(c.TrailingEntries, stateBytes/stateBytesPerTrailingEntry)
 }
 
-// paceSnapshots follows the size of the state until ctx ends.
+// paceSnapshots follows the size of the state, and replaces a damaged snapshot, until ctx ends.
 func (n *Node) paceSnapshots(ctx context.Context, c await.Clock) {
 	for {
 		var stateBytes uint64
@@ -44,6 +44,10 @@ func (n *Node) paceSnapshots(ctx context.Context, c await.Clock) {
 			if err := n.raft.ReloadConfig(next); err != nil {
 				n.deps.Log.LogAttrs(ctx, slog.LevelWarn, "snapshots keep their pace", slog.Any("error", err))
 			}
+		}
+		if n.snaps.damaged.Load() && n.Snapshot() == nil {
+			n.snaps.damaged.Store(false)
+			n.deps.Log.LogAttrs(ctx, slog.LevelWarn, "a damaged snapshot was replaced: check the disk", slog.String("dir", n.snaps.dir))
 		}
 		if await.Sleep(ctx, c, spaceInterval) != nil {
 			return

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"crypto/rand"
 	"errors"
-	"fmt"
 	"log/slog"
 	"math"
 	"os"
@@ -13,18 +12,19 @@ import (
 	"github.com/hashicorp/raft"
 	bolterrors "go.etcd.io/bbolt/errors"
 
+	"millrace/cachemaster/internal/damage"
 	"millrace/internal/errs"
 )
 
 // Stopped is the Raft state in the data directory of a node that does not run. While it is
 // open, no node can start there.
 type Stopped struct {
-	// Origin is the zero value in a new directory.
+	// Origin is the zero value in a new directory, and if it is damaged.
 	Origin Origin
 
 	dir   string
 	log   *raftLog
-	snaps raft.SnapshotStore
+	snaps *snapshotStore
 }
 
 // HasLog reports whether a node may ever have run in a directory.
@@ -41,9 +41,12 @@ func OpenStopped(dir string) (_ *Stopped, err error) {
 	} else if err != nil {
 		return nil, err
 	}
-	if s.Origin, err = ReadOrigin(dir); err == nil || errors.Is(err, os.ErrNotExist) {
+	if s.Origin, err = ReadOrigin(dir); err == nil || errors.Is(err, os.ErrNotExist) || damage.In(err) != nil {
 		// One snapshot is kept, so that Raft can never fall back on one of the old group.
-		s.snaps, err = raft.NewFileSnapshotStoreWithLogger(dir, 1, newRaftLogger(slog.New(slog.DiscardHandler)))
+		s.snaps, err = openSnapshots(dir, 1, newRaftLogger(slog.New(slog.DiscardHandler)))
+	}
+	if err == nil {
+		err = s.snaps.dropDamaged(true)
 	}
 	if err != nil {
 		return nil, errors.Join(err, s.Close())
@@ -58,21 +61,23 @@ func (s *Stopped) Close() error { return s.log.Close() }
 func (s *Stopped) HasState() (bool, error) { return raft.HasExistingState(s.log, s.log, s.snaps) }
 
 // Log returns the Raft log.
-func (s *Stopped) Log() raft.LogStore { return s.log }
+func (s *Stopped) Log() raft.LogStore { return s.log.checked() }
 
 // RestoreAfter restores the newest snapshot into an FSM if it is beyond an index, and returns
 // the snapshot's index; 0 if there is no such snapshot.
 func (s *Stopped) RestoreAfter(index uint64, into raft.FSM) (uint64, error) {
-	newest, err := snapshotAfter(s.snaps, index)
-	if newest == nil {
-		return 0, err
+	return s.snaps.restoreAfter(index, into)
+}
+
+// Discard removes the Raft state and the origin from a data directory, but not the ID. No node runs
+// there, and the group does not count on it any more.
+func Discard(dir string) error {
+	for _, name := range []string{originFile, logFile, snapshotsDir} {
+		if err := os.RemoveAll(filepath.Join(dir, name)); err != nil {
+			return err
+		}
 	}
-	_, snapshot, err := s.snaps.Open(newest.ID)
-	if err != nil {
-		return 0, fmt.Errorf("open Raft snapshot %s: %w", newest.ID, err)
-	}
-	defer snapshot.Close()
-	return newest.Index, into.Restore(snapshot)
+	return nil
 }
 
 // NewCluster describes a group of one node that replaces an old group.
@@ -104,7 +109,9 @@ func (s *Stopped) ForceNewCluster(c NewCluster) (err error) {
 	if err := s.log.DeleteRange(0, math.MaxUint64); err != nil {
 		return err
 	}
-	if err := cmp.Or(s.log.SetUint64([]byte(termKey), c.Generation), s.log.Err()); err != nil {
+	// The vote is of an earlier term, and is replaced only because it may be damaged.
+	err = cmp.Or(s.log.SetUint64([]byte(termKey), c.Generation), s.log.SetUint64([]byte(voteTermKey), 1), s.log.Set([]byte(candidateKey), nil), s.log.Err())
+	if err != nil {
 		return err
 	}
 	if err := c.Install(); err != nil {

@@ -116,7 +116,7 @@ func twoFiles(t *testing.T, w1, w2 worker) *Service {
 		Dial: func(w upkeep.Worker) (api.ReplicaServiceClient, error) {
 			return map[string]worker{"w1": w1, "w2": w2}[w.ID], nil
 		},
-	}), nil)
+	}), nil, nil)
 }
 
 func TestFindings(t *testing.T) {

@@ -78,6 +78,27 @@ func (r *run) check(ctx context.Context, tops []uint64) error {
 	return r.send(&api.FsckReply{Summary: r.summary})
 }
 
+// checkMasters has the masters verify and compare their states. It sends what it finds at once, since
+// this master may be the one that stops.
+func (r *run) checkMasters(ctx context.Context) error {
+	findings, err := r.masters.Compare(ctx, !r.request.GetQuick())
+	if err != nil {
+		return err
+	}
+	for _, f := range findings {
+		kind := unchecked
+		if f.Wrong {
+			kind = inconsistent
+		}
+		r.summary.Found[kind]++
+		finding := &api.FsckFinding{Kind: kind, Detail: strings.ToValidUTF8("master "+f.Master+": "+f.Detail, "?")}
+		if err := r.send(&api.FsckReply{Finding: finding}); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 // paths returns up to limit paths of an inode in the namespace; an empty one if it has none.
 func (r *run) paths(n tree.Inode, limit int) (all [][]byte) {
 	if m, bound := r.raft.State().MountByID(n.GetVolume()); bound {

@@ -9,6 +9,7 @@ import (
 
 	"millrace/api"
 	"millrace/cachemaster/fsm"
+	"millrace/cachemaster/internal/integrity"
 	"millrace/cachemaster/namespace"
 	"millrace/cachemaster/tree"
 	"millrace/cachemaster/upkeep"
@@ -34,6 +35,11 @@ type Stores interface {
 	Use(context.Context, fsm.Mount) (_ ufs.Store, release func(), _ error)
 }
 
+// Masters compares the masters' states; see integrity.Service.
+type Masters interface {
+	Compare(ctx context.Context, scrub bool) ([]integrity.Finding, error)
+}
+
 // Service implements api.FsckServiceServer. It is safe for concurrent use.
 type Service struct {
 	api.UnimplementedFsckServiceServer
@@ -41,12 +47,13 @@ type Service struct {
 	raft    Raft
 	keeper  *upkeep.Keeper
 	stores  Stores
+	masters Masters
 	running *semaphore.Weighted
 }
 
 // New makes a service.
-func New(raft Raft, keeper *upkeep.Keeper, stores Stores) *Service {
-	return &Service{raft: raft, keeper: keeper, stores: stores, running: semaphore.NewWeighted(maxRuns)}
+func New(raft Raft, keeper *upkeep.Keeper, stores Stores, masters Masters) *Service {
+	return &Service{raft: raft, keeper: keeper, stores: stores, masters: masters, running: semaphore.NewWeighted(maxRuns)}
 }
 
 // Fsck implements api.FsckServiceServer.
@@ -71,7 +78,13 @@ func (s *Service) Fsck(r *api.FsckRequest, stream api.FsckService_FsckServer) er
 		return errBusy
 	}
 	defer s.running.Release(1)
-	return newRun(ctx, s, r, stream.Send).check(ctx, tops)
+	run := newRun(ctx, s, r, stream.Send)
+	if tops == nil {
+		if err := run.checkMasters(ctx); err != nil {
+			return err
+		}
+	}
+	return run.check(ctx, tops)
 }
 
 // resolve returns the inode at a path, and the roots of the volumes below it.

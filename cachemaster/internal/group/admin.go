@@ -19,6 +19,7 @@ import (
 	"millrace/cachemaster/internal/await"
 	"millrace/cachemaster/internal/builds"
 	"millrace/cachemaster/internal/consensus"
+	"millrace/cachemaster/internal/damage"
 	"millrace/cachemaster/internal/features"
 	"millrace/cachemaster/internal/members"
 	"millrace/cachemaster/internal/replica"
@@ -36,6 +37,7 @@ type Deps struct {
 	Announcements *members.Announcements
 	Builds        *builds.Last
 	Features      *features.Gate
+	Journal       *damage.Journal
 	// OwnErrors returns the under-store errors of this master.
 	OwnErrors func() []*api.UFSTrouble
 	// OwnHealth returns this master's last survey of native under-stores, or nil.
@@ -128,6 +130,7 @@ const (
 	masterFollower = "follower"
 	masterSilent   = "silent"
 	masterEmpty    = "empty"
+	masterDamaged  = "damaged"
 	masterJoining  = "joining"
 	masterWaiting  = "waiting"
 )
@@ -140,6 +143,8 @@ func (s *Service) stateOf(v raft.Server) string {
 		return masterLeader
 	case !heard:
 		return masterSilent
+	case a.GetEmpty() && a.GetDamage() != "":
+		return masterDamaged
 	case a.GetEmpty():
 		return masterEmpty
 	case v.Suffrage != raft.Voter:

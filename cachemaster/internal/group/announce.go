@@ -18,6 +18,8 @@ const (
 	announceInterval = time.Second
 	// maxAddress bounds an address, in bytes.
 	maxAddress = 4 << 10
+	// maxDamage bounds the description of damage, in bytes.
+	maxDamage = 4 << 10
 )
 
 // Run announces this master to the leader until ctx ends. The only voter announces nothing:
@@ -61,7 +63,7 @@ func (s *Service) setApart(apart bool) {
 func (s *Service) announceOnce(ctx context.Context) (*api.AnnounceReply, error) {
 	in := &api.AnnounceRequest{
 		Id: s.Node.ID(), Grpc: s.Raft.GRPC, Http: s.Raft.HTTP, Raft: s.Node.Address(),
-		AppliedIndex: s.Raft.State().Index, Empty: !s.entered.Load(), Build: s.build(), Security: s.ownSecurity(),
+		AppliedIndex: s.Raft.State().Index, Empty: !s.entered.Load(), Build: s.build(), Security: s.ownSecurity(), Damage: s.ownDamage(),
 	}
 	addresses := s.others()
 	if s.Raft.Running() {
@@ -76,7 +78,11 @@ func (s *Service) announceOnce(ctx context.Context) (*api.AnnounceReply, error) 
 
 // Announce implements api.GroupServiceServer.
 func (s *Service) Announce(ctx context.Context, r *api.AnnounceRequest) (*api.AnnounceReply, error) {
-	if err := s.Raft.ConfirmLead(ctx); err != nil {
+	confirm := s.Raft.ConfirmLead
+	if r.GetDamage() != "" && r.GetEmpty() {
+		confirm = s.Raft.Confirm // its state may be newer than that of masters from an old image
+	}
+	if err := confirm(ctx); err != nil {
 		return nil, err
 	}
 	if err := checkAnnouncement(r); err != nil {
@@ -118,7 +124,7 @@ func (s *Service) Announce(ctx context.Context, r *api.AnnounceRequest) (*api.An
 	s.Builds.PutMaster(s.Node.ID(), s.build())
 	return &api.AnnounceReply{
 		Member: true, Versions: s.Versions(), Builds: s.Builds.Masters(), UfsTroubles: s.OwnErrors(), Security: s.mastersSecurity(),
-		Native: s.OwnHealth(), OldImage: s.OwnEvidence(),
+		Native: s.OwnHealth(), OldImage: s.OwnEvidence(), DamagedMasters: s.DamagedMasters(),
 	}, nil
 }
 
@@ -130,6 +136,8 @@ func checkAnnouncement(r *api.AnnounceRequest) error {
 		return errs.E(errs.Invalid, "announce master", r.GetId(), errors.New("an address is missing"))
 	case max(len(r.GetGrpc()), len(r.GetHttp()), len(r.GetRaft())) > maxAddress:
 		return errs.E(errs.Invalid, "announce master", r.GetId(), errors.New("an address is too long"))
+	case len(r.GetDamage()) > maxDamage:
+		return errs.E(errs.Invalid, "announce master", r.GetId(), errors.New("the description of its damage is too long"))
 	}
 	return builds.Check("announce master", r.GetId(), r.GetBuild())
 }

@@ -14,6 +14,7 @@ import (
 	"millrace/api"
 	"millrace/cachemaster/internal/await"
 	"millrace/cachemaster/internal/consensus"
+	"millrace/cachemaster/internal/damage"
 	"millrace/internal/errs"
 )
 
@@ -38,6 +39,9 @@ const (
 
 // Open opens the node's files. It comes before any call is served.
 func (s *Service) Open() error {
+	if s.Journal.Last().Stage == damage.Leaving {
+		return s.Node.Identify()
+	}
 	if err := s.Node.Open(); err != nil {
 		return err
 	}
@@ -47,8 +51,12 @@ func (s *Service) Open() error {
 }
 
 // Enter starts the Raft node. A master with state goes on at once. One of the first voters
-// waits for the others. Any other waits until the group does not count on it.
+// waits for the others. Any other waits until the group does not count on it. A damaged one
+// leaves the group instead.
 func (s *Service) Enter(ctx context.Context) error {
+	if s.Journal.Last().Stage == damage.Leaving {
+		return s.leave(ctx)
+	}
 	f, err := consensus.ReadOrigin(s.DataDir)
 	if err = cmp.Or(err, f.Usable(s.DataDir)); err != nil {
 		return err
@@ -62,7 +70,7 @@ func (s *Service) Enter(ctx context.Context) error {
 		}
 		return s.Node.Start(nil)
 	}
-	if s.bootstraps() {
+	if s.bootstraps() && s.ownDamage() == "" {
 		voters, err := s.bootstrap(ctx)
 		if err != nil {
 			return err
@@ -158,8 +166,8 @@ func (s *Service) awaitRemoval(ctx context.Context) error {
 		reply, err := s.announceOnce(ctx)
 		switch {
 		case err == nil && !reply.GetMember():
-			if generation, err := s.leadersGeneration(ctx); err == nil {
-				return s.Node.JoinGeneration(generation)
+			if leader, err := s.findLeader(ctx); err == nil {
+				return s.Node.JoinGeneration(leader.GetGeneration())
 			}
 		case err == nil && !told:
 			told = true
@@ -195,7 +203,7 @@ func (s *Service) Found(_ context.Context, r *api.FoundRequest) (*api.FoundReply
 		return nil, errs.E(errs.Invalid, "bootstrap group", r.GetId(), errors.New("two masters have this ID, or this one asked itself"))
 	}
 	// In this order: the file is written before the master enters.
-	entered := s.entered.Load()
+	entered := s.entered.Load() || s.ownDamage() != ""
 	f, err := consensus.ReadOrigin(s.DataDir)
 	if err != nil {
 		return nil, err

@@ -7,5 +7,6 @@
 //     group does not count on this master (bootstrap.go). So no vote is given twice, and
 //     nothing that was acknowledged is lost with a disk.
 //   - A master that meets one of a later generation stops for good (generation.go).
+//   - A damaged master keeps its files until a majority of the others has removed it (rebuild.go).
 //   - No master is removed if the others could not form a majority.
 package group

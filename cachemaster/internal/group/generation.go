@@ -19,13 +19,14 @@ import (
 // generationInterval is how often a master asks the others for their generation.
 const generationInterval = 2 * time.Second
 
-func (s *Service) leadersGeneration(ctx context.Context) (uint64, error) {
-	return askLeader(ctx, s.Peers, s.others(), func(ctx context.Context, c api.GroupServiceClient) (uint64, error) {
+// findLeader returns what the leader says of itself.
+func (s *Service) findLeader(ctx context.Context) (*api.LeaderReply, error) {
+	return askLeader(ctx, s.Peers, s.others(), func(ctx context.Context, c api.GroupServiceClient) (*api.LeaderReply, error) {
 		says, err := whoLeads(ctx, c)
 		if err == nil && !says.GetLeads() {
 			err = &rpcerr.NotLeader{Leader: says.GetAddress()}
 		}
-		return says.GetGeneration(), err
+		return says, err
 	})
 }
 

@@ -16,6 +16,7 @@ import (
 	"millrace/api"
 	"millrace/cachemaster/blockmap"
 	"millrace/cachemaster/fsm"
+	"millrace/cachemaster/internal/damage"
 	"millrace/cachemaster/internal/members"
 	"millrace/cachemaster/namespace"
 	"millrace/internal/errs"
@@ -70,25 +71,22 @@ type Sources struct {
 	Counters  *UFSCounters
 	Native    func() *api.NativeHealth // nil unless this master leads and has native under-stores
 	OldImage  func() string            // see history.Guard.Evidence
+	Damage    func() damage.Report
 }
 
-type collector struct{ Sources }
-
-var _ prometheus.Collector = (*collector)(nil)
-
-// Register registers the metrics with reg, unless that is nil.
-func Register(reg prometheus.Registerer, from Sources) error {
+// Register registers the metrics with reg, unless that is nil. from is called for each scrape.
+func Register(reg prometheus.Registerer, from func() Sources) error {
 	if reg == nil {
 		return nil
 	}
-	if err := reg.Register(&collector{from}); err != nil {
+	if err := reg.Register(prometheus.CollectorFunc(func(ch chan<- prometheus.Metric) { (&collector{from()}).collect(ch) })); err != nil {
 		return errors.Join(errors.New("register the master's metrics"), err)
 	}
 	return nil
 }
 
-// Describe implements prometheus.Collector.
-func (c *collector) Describe(ch chan<- *prometheus.Desc) { prometheus.DescribeByCollect(c, ch) }
+// collector makes one scrape.
+type collector struct{ Sources }
 
 // samples sends those of one scrape. Labels are names and values in turn.
 type samples chan<- prometheus.Metric
@@ -109,8 +107,7 @@ func (ch samples) counter(v int64, name, help string, labels ...string) {
 	ch.emit(prometheus.CounterValue, float64(v), name, help, labels)
 }
 
-// Collect implements prometheus.Collector.
-func (c *collector) Collect(ch chan<- prometheus.Metric) {
+func (c *collector) collect(ch chan<- prometheus.Metric) {
 	gauge, counter := samples(ch).gauge, samples(ch).counter
 	st := c.State()
 	var leads, old float64
@@ -121,6 +118,7 @@ func (c *collector) Collect(ch chan<- prometheus.Metric) {
 	}
 	gauge(old, "old_image", "1 if this master leads, and a worker has seen a state that it does not have.")
 	gauge(float64(c.Members.CountDuplicates()), "duplicate_workers", "Workers with whose ID a second process runs.")
+	gauge(float64(max(c.Damage().Found.Unix(), 0)), "damage_timestamp_seconds", "When this master last found its files or its state damaged; 0 if never.")
 	gauge(leads, "leader", "1 if this master leads.")
 	gauge(float64(st.Index), "applied_index", "Index of the last log entry that the state machine applied.")
 	for state, n := range c.Members.CountByState() {

@@ -58,6 +58,7 @@ func (s *clusterService) Status(ctx context.Context, _ *api.StatusRequest) (*api
 		Native:      s.Group.NativeHealth(),
 		OldImage:    s.Group.OldImage(),
 
+		DamagedMasters: s.Group.DamagedMasters(),
 		WorkerCounters: s.Members.WorkerCounters(),
 	}, nil
 }

@@ -19,6 +19,7 @@ import (
 	"millrace/cachemaster/internal/fsck"
 	"millrace/cachemaster/internal/group"
 	"millrace/cachemaster/internal/history"
+	"millrace/cachemaster/internal/integrity"
 	"millrace/cachemaster/internal/invalidation"
 	"millrace/cachemaster/internal/members"
 	"millrace/cachemaster/internal/metrics"
@@ -61,6 +62,7 @@ type Deps struct {
 
 	// These are services themselves.
 	Group         *group.Service
+	Integrity     *integrity.Service
 	Access        *authz.Service
 	Mounts        *mounts.Service
 	Rules         *rules.Service
@@ -105,7 +107,8 @@ func NewServer(d Deps) *grpc.Server {
 	api.RegisterLockServiceServer(s, trees)
 	api.RegisterPendingServiceServer(s, trees)
 	api.RegisterSnapshotServiceServer(s, d.Snapshots)
-	api.RegisterFsckServiceServer(s, fsck.New(d.Raft, d.Native.Upkeep, d.Snapshots.Stores))
+	api.RegisterFsckServiceServer(s, fsck.New(d.Raft, d.Native.Upkeep, d.Snapshots.Stores, d.Integrity))
+	api.RegisterIntegrityServiceServer(s, d.Integrity)
 	return s
 }
 
