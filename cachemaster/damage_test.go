@@ -307,6 +307,32 @@ func TestDamagedLogWaitsForAMajority(t *testing.T) {
 	g.awaitContent(want)
 }
 
+// The first master of a group that has grown knows the others only from its state. It must find them
+// again when it has emptied that, must not begin a cluster of its own, and must not obey another cluster.
+func TestRebuildWithoutConfiguredMasters(t *testing.T) {
+	t.Parallel()
+	g := newGroup(t, 1, 3)
+	foreign := start(t, t.TempDir(), nil, testConfig())
+	g.deps[0].Masters = []string{foreign.m.raft.GRPC}
+	g.start(0)
+	_, l := g.leader()
+	l.m.bindNative(t, true)
+	l.m.makeLinks(t, 0, 10)
+	want, err := l.m.content()
+	must.OK(t, err)
+	g.start(1)
+	g.start(2)
+	for _, id := range []string{"m1", "m2"} {
+		g.awaitState(id, masterWaiting)
+		g.add(id)
+	}
+	g.awaitContent(want)
+	g.stop(0)
+	flip(t, filepath.Join(g.deps[0].DataDir, "raft.db"), "target-5")
+	g.start(0)
+	g.awaitContent(want)
+}
+
 // A single master with a damaged file of Raft's does not start. recover then keeps all that its state has.
 func TestRecoverADamagedMaster(t *testing.T) {
 	t.Parallel()

@@ -86,7 +86,7 @@ func newMaster(cfg Config, deps Deps, log *slog.Logger, reg prometheus.Registere
 func (m *Master) open() error {
 	next, err := m.newInstance()
 	if found := damage.In(err); found != nil && consensus.HasLog(m.deps.DataDir) {
-		if err = m.dropState(found); err == nil {
+		if err = m.dropState(m.reportOf(found)); err == nil {
 			next, err = m.newInstance()
 		}
 	}

@@ -1,10 +1,13 @@
 package cachemaster
 
 import (
+	"cmp"
 	"errors"
 	"os"
 	"path/filepath"
 	"time"
+
+	"golang.org/x/sys/unix"
 
 	"millrace/cachemaster/internal/consensus"
 	"millrace/cachemaster/internal/damage"
@@ -29,33 +32,39 @@ func needsRepair(cause error) bool { return damage.In(cause) != nil || errors.Is
 // repair takes the next step, between two instances.
 func (m *Master) repair(cause error) error {
 	found := damage.In(cause)
-	switch {
-	case found == nil:
+	if found == nil {
 		return m.empty()
+	}
+	report, st := m.reportOf(found), m.current.Load().store.State()
+	if st.ClusterID != "" {
+		report.ClusterID, report.Masters = st.ClusterID, nil
+		for _, master := range st.Masters {
+			report.Masters = append(report.Masters, master.GRPC)
+		}
+	}
+	switch known := len(report.Masters); {
 	case found.Path == filepath.Join(m.deps.DataDir, stateFile):
-		return m.dropState(found)
-	case !m.hasPeers():
+		return m.dropState(report)
+	case known == 1 || known == 0 && len(m.cfg.Voters) < 2:
 		return errs.E(errs.Corrupt, "", "", found).WithHint("check the disk; then run `millrace masters recover`, or restore a backup")
 	}
 	m.log.Error("this master is damaged, and is rebuilt from the others", "error", found)
-	m.journal.Note(damage.Report{Cause: found.Error(), Found: m.clock.Now(), Stage: damage.Leaving, Member: m.journal.Last().Member})
+	report.Stage = damage.Leaving
+	m.journal.Note(report)
 	return nil
 }
 
-func (m *Master) hasPeers() bool {
-	known := len(m.current.Load().store.State().Masters)
-	return known > 1 || known == 0 && len(m.cfg.Voters) > 1
+// reportOf returns the journal's report with new damage.
+func (m *Master) reportOf(found *damage.Error) damage.Report {
+	report := m.journal.Last()
+	report.Cause, report.Found = found.Error(), m.clock.Now()
+	return report
 }
 
 // dropState gives up the state file, so that Raft makes it again.
-func (m *Master) dropState(found *damage.Error) error {
-	m.log.Error("the master's state is damaged, and is rebuilt from its snapshot and its log: check the disk", "error", found)
-	report := m.journal.Last()
-	report.Cause, report.Found = found.Error(), m.clock.Now()
-	if err := m.journal.Save(report); err != nil {
-		return errors.Join(found, err)
-	}
-	return m.setStateAside()
+func (m *Master) dropState(report damage.Report) error {
+	m.log.Error("the master's state is damaged, and is rebuilt from its snapshot and its log: check the disk", "error", report.Cause)
+	return cmp.Or(m.setStateAside(), m.journal.Save(report))
 }
 
 // empty makes the directory that of a new master, after the group has removed this one.
@@ -69,13 +78,17 @@ func (m *Master) empty() error {
 		return errs.Wrap(err, "empty", m.deps.DataDir)
 	}
 	report := m.journal.Last()
-	if report.Stage = damage.Healthy; report.Member {
-		report.Stage = damage.Joining
-	}
+	report.Stage = damage.Joining
 	return m.journal.Save(report)
 }
 
+// setStateAside keeps the state file under another name, unless the disk needs the space for the new
+// one and a snapshot.
 func (m *Master) setStateAside() error {
-	dir := m.deps.DataDir
-	return errs.Wrap(os.Rename(filepath.Join(dir, stateFile), filepath.Join(dir, damagedStateFile)), "set aside the state in", dir)
+	dir, path := m.deps.DataDir, filepath.Join(m.deps.DataDir, stateFile)
+	var disk unix.Statfs_t
+	if info, err := os.Stat(path); err == nil && unix.Statfs(dir, &disk) == nil && disk.Bavail*uint64(disk.Bsize) < 2*uint64(info.Size()) {
+		return os.Remove(path)
+	}
+	return os.Rename(path, filepath.Join(dir, damagedStateFile))
 }

@@ -200,7 +200,7 @@ func (s *Store) finishWrite() error {
 func storeTrees(tx *bbolt.Tx, rows *tree.Overlay, st *State) error {
 	w := &txWriter{tx: tx, err: records.CheckRoot(tx)}
 	w.put(tableMeta, metaKey, metaOf(st))
-	return cmp.Or(w.err, rows.Store(tx), addChecksums(tx, st, checksumsAtOnce))
+	return cmp.Or(w.err, rows.Store(tx), addChecksums(tx, st, checksumsAlong))
 }
 
 // update makes changes in one transaction, which also takes the overlay and the state that the

@@ -3,6 +3,7 @@ package fsm
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"slices"
 
 	"github.com/hashicorp/raft"
@@ -13,8 +14,9 @@ import (
 	"millrace/internal/feature"
 )
 
-// checksumsAtOnce is how many older records get checksums in one transaction.
-const checksumsAtOnce = 10_000
+// How many records without checksums get them: in a call of AddChecksums, and along with any other write.
+// The latter is for new and small tables.
+const checksumsAtOnce, checksumsAlong = 10_000, 100
 
 // Checkpoint is the hash of the state at one index of the log. Masters of one version agree on it.
 type Checkpoint struct{ Index, Hash uint64 }
@@ -80,7 +82,7 @@ func addChecksums(tx *bbolt.Tx, st *State, limit int) error {
 }
 
 // AddChecksums gives them to the next part of the records that are older than feature.Checksums, and
-// reports whether there was one. Other writes do so too, but an idle cluster has none.
+// reports whether there was one. It needs disk space.
 func (s *Store) AddChecksums() (more bool, err error) {
 	if !s.State().Uses(feature.Checksums) {
 		return false, nil
@@ -97,6 +99,10 @@ func (s *Store) AddChecksums() (more bool, err error) {
 	defer s.applying.Unlock()
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	s.lagging = true
-	return true, s.flush()
+	st := s.State()
+	err = s.update(st, func(w *txWriter) error { return addChecksums(w.tx, st, checksumsAtOnce) })
+	if err != nil {
+		return false, s.fail(fmt.Errorf("add checksums: %w", err))
+	}
+	return true, nil
 }

@@ -169,7 +169,7 @@ func (c *change) write(n Inode, op *api.TreeCommit) error {
 			span.Offset += shift
 		}
 		if size = max(size, span.End()); !isCommittable(span) || beyond {
-			return errs.Errorf(errs.Invalid, "the extent %v is not valid", e)
+			return errs.Errorf(errs.Invalid, "the extent at %d is not valid", e.GetOffset())
 		}
 		if span.Offset < n.GetSize() {
 			n.Since = n.GetVersion()

@@ -117,7 +117,7 @@ func (c *change) saveDraft(d *api.TreeDraft, op *api.TreeDraftStep) error {
 	for _, e := range op.GetExtents() {
 		span := wire.ToSpan(e)
 		if !span.Valid() {
-			return errs.Errorf(errs.Invalid, "the extent %v is not valid", e)
+			return errs.Errorf(errs.Invalid, "the extent at %d is not valid", e.GetOffset())
 		}
 		c.punch(d.GetContent(), span.Extent)
 		if err := c.insert(d.GetContent(), span); err != nil {

@@ -99,7 +99,7 @@ func (c *change) move(op *api.TreeMove) error {
 	to, from := wire.ToSpan(op.GetTo()), c.Segment(op.GetFrom())
 	was := wire.ToSpan(op.GetWas())
 	if !to.Valid() || op.GetWas() != nil && !was.Valid() || from.GetHolder() != 0 {
-		return errs.Errorf(errs.Invalid, "the move %v is not valid", op)
+		return errs.Errorf(errs.Invalid, "the move from segment %d is not valid", op.GetFrom())
 	}
 	if target := c.Segment(to.Segment); c.isHolder(target) {
 		target.Compacted, target.Asked = true, target.GetAsked() || from.GetAsked()

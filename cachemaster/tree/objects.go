@@ -173,7 +173,7 @@ func (c *change) copyUp(n Inode, op *api.TreeCommit) error {
 	for _, e := range op.GetExtents() {
 		span := wire.ToSpan(e)
 		if !span.Valid() || span.Offset != end {
-			return errs.Errorf(errs.Invalid, "the extent %v is not valid, or does not follow the one before", e)
+			return errs.Errorf(errs.Invalid, "the extent at %d is not valid, or does not follow the one before", e.GetOffset())
 		}
 		if err := c.insert(n.GetContent(), span); err != nil {
 			return err

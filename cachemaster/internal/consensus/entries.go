@@ -74,8 +74,8 @@ func (l liveLog) GetLog(index uint64, entry *raft.Log) error {
 	return l.node.logDB.fail(err)
 }
 
-// checkLog reads the entries that no snapshot has. While Raft runs it may cut the log meanwhile.
-func (n *Node) checkLog(ctx context.Context, running bool) (last raft.Log, err error) {
+// checkLog reads the entries that no snapshot has.
+func (n *Node) checkLog(ctx context.Context) (last raft.Log, err error) {
 	newest, err := snapshotAfter(n.snaps, 0)
 	if err != nil {
 		return last, err
@@ -91,18 +91,27 @@ func (n *Node) checkLog(ctx context.Context, running bool) (last raft.Log, err e
 	for ; index <= end && err == nil; index++ {
 		err = cmp.Or(ctx.Err(), n.logDB.checked().GetLog(index, &last))
 	}
-	switch {
-	case !errors.Is(err, raft.ErrLogNotFound):
+	if !errors.Is(err, raft.ErrLogNotFound) {
 		return last, err
-	case running:
-		return last, nil
 	}
-	return last, damage.Errorf(n.logDB.path, "entry %d is missing", index-1)
+	return last, n.checkCut(index - 1)
+}
+
+// checkCut returns damage unless Raft has cut an entry off the log, at either end.
+func (n *Node) checkCut(index uint64) error {
+	before, beforeErr := n.logDB.LastIndex()
+	missing := errors.Is(n.logDB.GetLog(index, new(raft.Log)), raft.ErrLogNotFound)
+	after, afterErr := n.logDB.LastIndex()
+	newer, err := snapshotAfter(n.snaps, index-1)
+	if err = cmp.Or(beforeErr, afterErr, err); err != nil || !missing || newer != nil || min(before, after) < index {
+		return err
+	}
+	return damage.Errorf(n.logDB.path, "entry %d is missing", index)
 }
 
 // checkStored verifies what Raft will read when it starts, and would panic on or trust.
 func (n *Node) checkStored() error {
-	last, err := n.checkLog(context.Background(), false)
+	last, err := n.checkLog(context.Background())
 	if err != nil {
 		return err
 	}
@@ -118,7 +127,7 @@ func (n *Node) checkStored() error {
 
 // Scrub reads the log and the newest snapshot. Damage to the former stops the node. The latter is replaced.
 func (n *Node) Scrub(ctx context.Context) error {
-	if _, err := n.checkLog(ctx, true); damage.In(err) != nil {
+	if _, err := n.checkLog(ctx); damage.In(err) != nil {
 		return n.logDB.fail(err)
 	} else if err != nil {
 		return err

@@ -109,7 +109,10 @@ func (n *Node) Open() (err error) {
 	if n.snaps, err = openSnapshots(n.deps.Dir, keptSnapshots, n.conf.Logger); err != nil {
 		return err
 	}
-	if err := n.snaps.dropDamaged(false); err != nil {
+	if err := n.snaps.hideDamaged(); err != nil {
+		return err
+	}
+	if err := n.snaps.removeHidden(); err != nil {
 		return err
 	}
 	if err := n.checkStored(); err != nil {

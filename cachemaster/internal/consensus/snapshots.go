@@ -28,7 +28,10 @@ func (c Config) snapshotPace(stateBytes uint64) (between, trailing uint64) {
 		max(c.TrailingEntries, stateBytes/stateBytesPerTrailingEntry)
 }
 
-// paceSnapshots follows the size of the state, and replaces a damaged snapshot, until ctx ends.
+// RenewSnapshot has a snapshot taken soon.
+func (n *Node) RenewSnapshot() { n.snaps.renew.Store(true) }
+
+// paceSnapshots follows the size of the state, and renews the snapshot when that is due, until ctx ends.
 func (n *Node) paceSnapshots(ctx context.Context, c await.Clock) {
 	for {
 		var stateBytes uint64
@@ -45,9 +48,9 @@ func (n *Node) paceSnapshots(ctx context.Context, c await.Clock) {
 				n.deps.Log.LogAttrs(ctx, slog.LevelWarn, "snapshots keep their pace", slog.Any("error", err))
 			}
 		}
-		if n.snaps.damaged.Load() && n.Snapshot() == nil {
-			n.snaps.damaged.Store(false)
-			n.deps.Log.LogAttrs(ctx, slog.LevelWarn, "a damaged snapshot was replaced: check the disk", slog.String("dir", n.snaps.dir))
+		if n.snaps.renew.Load() && n.Snapshot() == nil {
+			n.snaps.renew.Store(false)
+			n.deps.Log.LogAttrs(ctx, slog.LevelInfo, "a snapshot that is or may be damaged was replaced")
 		}
 		if await.Sleep(ctx, c, spaceInterval) != nil {
 			return

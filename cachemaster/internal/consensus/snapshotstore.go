@@ -1,11 +1,11 @@
 package consensus
 
 import (
-	"errors"
 	"fmt"
 	"io"
 	"os"
 	"path/filepath"
+	"slices"
 	"sync/atomic"
 
 	"github.com/hashicorp/go-hclog"
@@ -26,8 +26,10 @@ type snapshotStore struct {
 	raft.SnapshotStore
 
 	dir string
-	// damaged says that the content of a snapshot is, so that a new one is needed.
-	damaged atomic.Bool
+	// hidden are the IDs of those whose descriptions are damaged.
+	hidden []string
+	// renew says that a new snapshot is needed.
+	renew atomic.Bool
 }
 
 func openSnapshots(dataDir string, keep int, logger hclog.Logger) (*snapshotStore, error) {
@@ -38,41 +40,61 @@ func openSnapshots(dataDir string, keep int, logger hclog.Logger) (*snapshotStor
 	return &snapshotStore{SnapshotStore: files, dir: filepath.Join(dataDir, snapshotsDir)}, nil
 }
 
-// dropDamaged removes the snapshots whose descriptions are damaged. That of the newest is an error,
-// unless forced: the log may need it.
-func (s *snapshotStore) dropDamaged(force bool) error {
+// hideDamaged hides the snapshots whose descriptions are damaged. It also returns that damage if
+// it is the newest one's, which the log may need.
+func (s *snapshotStore) hideDamaged() (ofNewest error) {
 	entries, err := os.ReadDir(s.dir)
 	if err != nil {
 		return err
 	}
-	newest, indexes := uint64(0), map[string]uint64{}
+	newest := uint64(0)
 	for _, e := range entries {
 		var term, index, millis uint64
-		if _, err := fmt.Sscanf(e.Name()+"\n", "%d-%d-%d\n", &term, &index, &millis); err == nil {
-			newest, indexes[e.Name()] = max(newest, index), index
+		if _, err := fmt.Sscanf(e.Name()+"\n", "%d-%d-%d\n", &term, &index, &millis); err != nil {
+			continue // it is unfinished
+		}
+		path := filepath.Join(s.dir, e.Name(), metaFile)
+		b, err := os.ReadFile(path)
+		if err != nil {
+			continue // the library skips it too
+		}
+		if err = damage.CheckJSON(path, b); err != nil {
+			s.hidden = append(s.hidden, e.Name())
+		}
+		if index > newest || index == newest && err == nil {
+			newest, ofNewest = index, err
 		}
 	}
-	for id, index := range indexes {
-		path := filepath.Join(s.dir, id, metaFile)
-		b, err := os.ReadFile(path)
-		if err == nil {
-			err = damage.CheckJSON(path, b)
-		}
-		if damage.In(err) != nil && (force || index < newest) {
-			err = os.RemoveAll(filepath.Dir(path))
-		}
-		if err != nil && !errors.Is(err, os.ErrNotExist) {
+	return ofNewest
+}
+
+func (s *snapshotStore) removeHidden() error {
+	for _, id := range s.hidden {
+		if err := os.RemoveAll(filepath.Join(s.dir, id)); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
+// List implements raft.SnapshotStore. The library's list is cut to the number that is kept, so a
+// hidden snapshot may take the place of an older one.
+func (s *snapshotStore) List() ([]*raft.SnapshotMeta, error) {
+	all, err := s.SnapshotStore.List()
+	if len(s.hidden) == 0 {
+		return all, err
+	}
+	return slices.DeleteFunc(all, func(m *raft.SnapshotMeta) bool {
+		_, err := os.Stat(filepath.Join(s.dir, m.ID)) // the damage may be in the ID
+		return err != nil || slices.Contains(s.hidden, m.ID)
+	}), err
+}
+
 // Open implements raft.SnapshotStore.
 func (s *snapshotStore) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
 	meta, content, err := s.SnapshotStore.Open(id)
 	if err != nil && err.Error() == "CRC mismatch" {
-		s.damaged.Store(true)
+		s.renew.Store(true)
 		err = damage.Errorf(filepath.Join(s.dir, id), "it does not match its checksum")
 	}
 	return meta, content, err

@@ -46,7 +46,7 @@ func OpenStopped(dir string) (_ *Stopped, err error) {
 		s.snaps, err = openSnapshots(dir, 1, newRaftLogger(slog.New(slog.DiscardHandler)))
 	}
 	if err == nil {
-		err = s.snaps.dropDamaged(true)
+		_ = s.snaps.hideDamaged() // the state file or the log may do without
 	}
 	if err != nil {
 		return nil, errors.Join(err, s.Close())
@@ -104,6 +104,9 @@ func (s *Stopped) ForceNewCluster(c NewCluster) (err error) {
 		return err
 	}
 	if err := s.snapshot(c); err != nil {
+		return err
+	}
+	if err := s.snaps.removeHidden(); err != nil {
 		return err
 	}
 	if err := s.log.DeleteRange(0, math.MaxUint64); err != nil {

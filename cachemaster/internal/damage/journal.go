@@ -29,8 +29,11 @@ type Report struct {
 	Cause string    `json:"cause"`
 	Found time.Time `json:"found"`
 	Stage Stage     `json:"stage,omitempty"`
-	// Member says that the group counted on the master then, so that it is to come back.
+	// Member says that the group counted on the master then, so that it has itself added again.
 	Member bool `json:"member,omitempty"`
+	// ClusterID and Masters, their gRPC addresses, are what the master knew of its group before it gave up its state.
+	ClusterID string   `json:"cluster_id,omitempty"`
+	Masters   []string `json:"masters,omitempty"`
 }
 
 // Journal keeps a master's Report, so that a rebuild continues after a restart. It is safe for concurrent use.

@@ -231,6 +231,9 @@ func (s *Service) RemoveMaster(ctx context.Context, r *api.RemoveMasterRequest) 
 		if err := s.Node.Remove(id); err != nil {
 			return nil, err
 		}
+		if a, _ := s.Announcements.Recent(id); a.GetDamage() != "" {
+			s.Node.RenewSnapshot() // it will be sent one, and an older one may have damage from before the checksums
+		}
 		// It may be added only after it has noticed, if its disk is empty.
 		s.Announcements.Forget(id)
 	} else if _, known := s.Raft.State().Masters[id]; !known {

@@ -61,15 +61,19 @@ func (s *Service) setApart(apart bool) {
 }
 
 func (s *Service) announceOnce(ctx context.Context) (*api.AnnounceReply, error) {
-	in := &api.AnnounceRequest{
-		Id: s.Node.ID(), Grpc: s.Raft.GRPC, Http: s.Raft.HTTP, Raft: s.Node.Address(),
-		AppliedIndex: s.Raft.State().Index, Empty: !s.entered.Load(), Build: s.build(), Security: s.ownSecurity(), Damage: s.ownDamage(),
-	}
 	addresses := s.others()
 	if s.Raft.Running() {
 		if leader := s.Raft.State().Masters[s.Node.LeaderID()].GRPC; leader != "" && leader != s.Raft.GRPC {
 			addresses = append([]string{leader}, addresses...)
 		}
+	}
+	return s.announceTo(ctx, addresses)
+}
+
+func (s *Service) announceTo(ctx context.Context, addresses []string) (*api.AnnounceReply, error) {
+	in := &api.AnnounceRequest{
+		Id: s.Node.ID(), Grpc: s.Raft.GRPC, Http: s.Raft.HTTP, Raft: s.Node.Address(),
+		AppliedIndex: s.Raft.State().Index, Empty: !s.entered.Load(), Build: s.build(), Security: s.ownSecurity(), Damage: s.ownDamage(),
 	}
 	return askLeader(ctx, s.Peers, addresses, func(ctx context.Context, c api.GroupServiceClient) (*api.AnnounceReply, error) {
 		return c.Announce(ctx, in)

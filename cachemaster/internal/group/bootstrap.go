@@ -184,7 +184,7 @@ func (s *Service) awaitRemoval(ctx context.Context) error {
 // known.
 func (s *Service) others() []string {
 	known := map[string]bool{}
-	for _, a := range s.Seeds {
+	for _, a := range slices.Concat(s.Seeds, s.Journal.Last().Masters) {
 		known[a] = true
 	}
 	for _, o := range s.Raft.State().Masters {

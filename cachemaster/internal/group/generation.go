@@ -7,6 +7,7 @@ import (
 
 	"millrace/api"
 	"millrace/cachemaster/internal/consensus"
+	"millrace/internal/errs"
 	"millrace/internal/rpcerr"
 	"millrace/internal/wait"
 )
@@ -19,12 +20,14 @@ import (
 // generationInterval is how often a master asks the others for their generation.
 const generationInterval = 2 * time.Second
 
-// findLeader returns what the leader says of itself.
+// findLeader returns what the leader says of itself. A master that is being rebuilt takes only that of its own cluster.
 func (s *Service) findLeader(ctx context.Context) (*api.LeaderReply, error) {
 	return askLeader(ctx, s.Peers, s.others(), func(ctx context.Context, c api.GroupServiceClient) (*api.LeaderReply, error) {
 		says, err := whoLeads(ctx, c)
 		if err == nil && !says.GetLeads() {
 			err = &rpcerr.NotLeader{Leader: says.GetAddress()}
+		} else if own := s.Journal.Last().ClusterID; err == nil && own != "" && says.GetClusterId() != own {
+			err = errs.Errorf(errs.Unavailable, "the master at %s is of another cluster", says.GetAddress())
 		}
 		return says, err
 	})

@@ -41,7 +41,11 @@ func (s *Service) leave(ctx context.Context) error {
 }
 
 func (s *Service) tryToLeave(ctx context.Context) error {
-	reply, err := s.announceOnce(ctx)
+	leader, err := s.findLeader(ctx)
+	if err != nil {
+		return err
+	}
+	reply, err := s.announceTo(ctx, []string{leader.GetAddress()})
 	if err != nil {
 		return err
 	}
@@ -53,15 +57,19 @@ func (s *Service) tryToLeave(ctx context.Context) error {
 	if !reply.GetMember() {
 		return ErrLeft
 	}
-	_, err = askLeader(ctx, s.Peers, s.others(), func(ctx context.Context, c api.GroupServiceClient) (*api.RemoveMasterReply, error) {
+	_, err = ask(ctx, s.Peers, leader.GetAddress(), func(ctx context.Context, c api.GroupServiceClient) (*api.RemoveMasterReply, error) {
 		return c.RemoveMaster(ctx, &api.RemoveMasterRequest{Id: s.Node.ID()})
 	})
 	return err
 }
 
-// Rejoin has this master added, if it has emptied its directory for a rebuild.
+// Rejoin has this master added, if it has emptied its directory for a rebuild. One that was no member
+// before waits for an operator to begin that.
 func (s *Service) Rejoin(ctx context.Context) {
 	for report := s.Journal.Last(); report.Stage == damage.Joining && await.Sleep(ctx, s.Clock, announceInterval) == nil; {
+		if !report.Member && !s.told.Load().GetMember() {
+			continue
+		}
 		err := s.askToBeAdded(ctx)
 		if err == nil {
 			err = s.Journal.Save(damage.Report{Cause: report.Cause, Found: report.Found})

@@ -42,7 +42,7 @@ type answer struct {
 // where a wrong record would give wrong bytes. Other clusters keep the way back to an earlier release.
 func (s *Service) Lead(ctx context.Context) {
 	for wait.For(ctx, compareInterval) == nil {
-		if s.Raft.State().Uses(feature.Native) {
+		if s.Raft.State().Uses(feature.Native) && s.Node.CheckSpace() == nil {
 			_ = s.UseIfKnown(ctx, feature.Checksums) // digests do until all masters know it
 		}
 		if s.Node.Alone() {

@@ -83,8 +83,10 @@ func (s *Service) scrub(ctx context.Context) error {
 // AddChecksums gives them to older records once the cluster uses the feature, until ctx ends.
 func (s *Service) AddChecksums(ctx context.Context) {
 	for pause := checksumsIdle; wait.For(ctx, pause) == nil; {
-		pause = checksumsIdle
-		if more, err := s.Raft.Store.AddChecksums(); more && err == nil { // an error has stopped the state machine
+		if pause = checksumsIdle; s.Node.CheckSpace() != nil {
+			continue
+		}
+		if more, _ := s.Raft.Store.AddChecksums(); more { // an error has stopped the state machine
 			pause = checksumsPause
 		}
 	}

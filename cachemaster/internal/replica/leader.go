@@ -131,13 +131,13 @@ func (r *Replica) NotLeader() error {
 	return r.Node.NotLeader()
 }
 
-// Confirm returns nil if this master led at some moment after the call began, and has no veto.
+// Confirm returns nil if this master led at some moment after the call began, has no veto, and its state machine runs.
 func (r *Replica) Confirm(ctx context.Context) error {
 	if !r.leading.Load() {
 		return r.NotLeader()
 	}
 	veto := r.Veto(ctx) // first, since it counts only if this master still leads afterwards
-	return cmp.Or(r.Node.Verify(ctx), veto)
+	return cmp.Or(r.Node.Verify(ctx), veto, r.Store.Err())
 }
 
 // ConfirmLead is Confirm without the veto, for what concerns only the group.

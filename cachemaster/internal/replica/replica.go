@@ -111,6 +111,9 @@ func (r *Replica) mayChange(ctx context.Context) error {
 }
 
 func (r *Replica) commit(ctx context.Context, entry []byte) (fsm.Result, error) {
+	if err := r.Store.Err(); err != nil {
+		return fsm.Result{}, err // the change may rest on a read that has met damage
+	}
 	answer, err := r.Node.Apply(ctx, entry)
 	if err != nil {
 		return fsm.Result{}, err
