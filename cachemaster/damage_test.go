@@ -83,7 +83,7 @@ func filesOf(t *testing.T, dir string) (names []string, contents [][]byte) {
 		if err != nil || d.IsDir() {
 			return err
 		}
-		b, err := os.ReadFile(path) //nolint:gosec // the test's own
+		b, err := os.ReadFile(path)
 		if used := len(bytes.TrimRight(b, "\x00")); len(b) > used+4096 {
 			b = b[:used+4096] // the rest is reserved space
 		}

@@ -43,7 +43,7 @@ func (m *Master) newInstance() (_ *instance, err error) {
 // run serves until ctx ends or the master cannot go on, and returns when all that it started
 // has ended. ending is told why, before the listeners are closed.
 func (m *instance) run(ctx context.Context, ending func(error)) (err error) {
-	if err := m.group.Open(); err != nil {
+	if err := m.group.Open(context.WithoutCancel(ctx)); err != nil {
 		ending(err)
 		_ = m.deps.GRPC.Close() // it has served nobody
 		return errors.Join(err, m.node.Close(), m.store.Close())

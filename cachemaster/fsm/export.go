@@ -3,7 +3,6 @@ package fsm
 import (
 	"bytes"
 	"cmp"
-	"context"
 	"fmt"
 	"iter"
 	"math"
@@ -51,7 +50,7 @@ func (s *Store) ExportInParts(take func(st *State, tables []Table, trees iter.Se
 	}
 	defer func() { _ = tx.Rollback() }() // it only reads
 	st := emptyState()
-	if err := s.verify(context.Background(), tx); err != nil {
+	if err := s.verify(tx, nil); err != nil {
 		return err
 	}
 	names, err := records.Names(tx)

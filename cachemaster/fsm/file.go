@@ -2,7 +2,6 @@ package fsm
 
 import (
 	"cmp"
-	"context"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -146,7 +145,7 @@ func admit(tx *bbolt.Tx, verifyUpTo int64) error {
 	if unchecked, err := uncheckedTables(tx); err != nil || len(unchecked) == 0 && verifyUpTo > 0 && tx.Size() > verifyUpTo {
 		return err
 	}
-	return records.Verify(context.Background(), tx)
+	return records.Verify(tx, nil)
 }
 
 // read fills an empty state.
@@ -169,7 +168,7 @@ func (s *State) read(tx *bbolt.Tx) error {
 // that of a file which this build cannot read.
 func loadMeta(tx *bbolt.Tx) (m meta, err error) {
 	t := records.Open(tx, tableMeta)
-	if err := t.Verify(context.Background()); err != nil {
+	if err := t.Verify(nil); err != nil {
 		return m, err
 	}
 	b := t.Get([]byte(metaKey))

@@ -1,7 +1,6 @@
 package fsm
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -32,7 +31,7 @@ func (s *Store) Snapshot() (raft.FSMSnapshot, error) {
 
 // Persist streams the file as it was when the snapshot began, unless it is damaged.
 func (s *snapshot) Persist(sink raft.SnapshotSink) error {
-	err := s.store.verify(context.Background(), s.tx)
+	err := s.store.verify(s.tx, nil)
 	if err == nil {
 		_, err = s.tx.WriteTo(sink)
 	}

@@ -52,13 +52,13 @@ func (s *Store) Verify(ctx context.Context) error {
 		return err
 	}
 	defer func() { _ = tx.Rollback() }() // it only reads
-	return s.verify(ctx, tx)
+	return s.verify(tx, ctx.Err)
 }
 
-func (s *Store) verify(ctx context.Context, tx *bbolt.Tx) error {
-	err := damage.CheckPages(ctx, tx)
+func (s *Store) verify(tx *bbolt.Tx, canceled func() error) error {
+	err := damage.CheckPages(tx, canceled)
 	if err == nil {
-		err = records.Verify(ctx, tx)
+		err = records.Verify(tx, canceled)
 	}
 	return s.checked(err)
 }

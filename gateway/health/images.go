@@ -9,7 +9,9 @@ import (
 )
 
 // Faults returns the problems and warnings that a status shows by itself.
-func Faults(st *client.Status) Findings { return slices.Concat(imageFaults(st), damageFaults(st), NativeFaults(st)) }
+func Faults(st *client.Status) Findings {
+	return slices.Concat(imageFaults(st), damageFaults(st), NativeFaults(st))
+}
 
 // imageFaults names the members that run on copies of data directories.
 func imageFaults(st *client.Status) (f Findings) {

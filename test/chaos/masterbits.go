@@ -12,16 +12,19 @@ import (
 	"millrace/test/harness"
 )
 
-// flipMaster flips a bit in the state or the log of a master, and waits until that is repaired.
-func (w *world) flipMaster(ctx context.Context, rng *rand.Rand) error {
+func (w *world) flipState(ctx context.Context, rng *rand.Rand) error {
+	return w.flipMaster(ctx, rng, "state.db", `"cluster_id"`)
+}
+
+func (w *world) flipLog(ctx context.Context, rng *rand.Rand) error {
+	return w.flipMaster(ctx, rng, "raft.db", "CurrentTerm")
+}
+
+// flipMaster flips a bit of a text in a master's file, and waits until that is repaired.
+func (w *world) flipMaster(ctx context.Context, rng *rand.Rand, file, text string) error {
 	ctx, cancel := context.WithTimeout(ctx, settle)
 	defer cancel()
 	p := w.cluster.Masters()[rng.IntN(masters)]
-	// The first is in a record of the state, and the other is the key of Raft's term.
-	file, text := "state.db", `"cluster_id"`
-	if rng.IntN(2) == 0 {
-		file, text = "raft.db", "CurrentTerm"
-	}
 	if err := noDamage(p); err != nil {
 		return err
 	}
@@ -34,7 +37,7 @@ func (w *world) flipMaster(ctx context.Context, rng *rand.Rand) error {
 	}
 	flipped := []byte(text)
 	flipped[rng.IntN(len(flipped))] ^= 1 << rng.IntN(8)
-	if err := os.WriteFile(path, bytes.ReplaceAll(content, []byte(text), flipped), 0o600); err != nil { //nolint:gosec // our own
+	if err := os.WriteFile(path, bytes.ReplaceAll(content, []byte(text), flipped), 0o600); err != nil {
 		return err
 	}
 	if err := p.Launch(ctx); err != nil {

@@ -39,7 +39,7 @@ func TestDamageFromBeforeTheUpgrade(t *testing.T) {
 	must.OK(t, flipped.Terminate(waitTimeout))
 	state := filepath.Join(flipped.DataDir(), "state.db")
 	b, err := os.ReadFile(state)
-	must.OK(t, errors.Join(err, os.WriteFile(state, bytes.ReplaceAll(b, []byte("precious"), []byte("qrecious")), 0o600))) //nolint:gosec // our own
+	must.OK(t, errors.Join(err, os.WriteFile(state, bytes.ReplaceAll(b, []byte("precious"), []byte("qrecious")), 0o600)))
 	must.OK(t, flipped.Launch(bounded(t)))
 
 	// An upgraded master can go back, and come again.

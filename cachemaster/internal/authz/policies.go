@@ -124,17 +124,6 @@ func policies() map[string]policy {
 		api.WorkerRegistryService_ReportBlocks_FullMethodName: workers,
 		api.LocationService_FindBlocks_FullMethodName:         workers,
 
-		api.GroupService_Found_FullMethodName:              masters,
-		api.GroupService_Announce_FullMethodName:           masters,
-		api.GroupService_Leader_FullMethodName:             anyone,
-		api.GroupService_ListMasters_FullMethodName:        anyone,
-		api.GroupService_Backup_FullMethodName:             operating, // which checks for secrets itself
-		api.GroupService_AddMaster_FullMethodName:          operating,
-		api.GroupService_RemoveMaster_FullMethodName:       operating,
-		api.GroupService_TransferLeadership_FullMethodName: operating,
-		api.IntegrityService_CheckState_FullMethodName:     masters,
-		api.IntegrityService_RejectState_FullMethodName:    {role: security.Master, audited: true},
-
 		api.AccessService_GetPass_FullMethodName:         anyone,
 		api.AccessService_RightsOf_FullMethodName:        {needs: mayAskRights},
 		api.AccessService_SigningKey_FullMethodName:      {role: security.Gateway, secrets: true},
@@ -146,8 +135,27 @@ func policies() map[string]policy {
 		api.AccessService_RevokeToken_FullMethodName:     granting,
 		api.AccessService_ListTokens_FullMethodName:      granting,
 	}
+	maps.Copy(all, groupPolicies())
 	maps.Copy(all, treePolicies())
 	return all
+}
+
+// groupPolicies are those of the masters' Raft group.
+func groupPolicies() map[string]policy {
+	anyone, masters := policy{}, policy{role: security.Master}
+	operating := policy{needs: administers, audited: true}
+	return map[string]policy{
+		api.GroupService_Found_FullMethodName:              masters,
+		api.GroupService_Announce_FullMethodName:           masters,
+		api.GroupService_Leader_FullMethodName:             anyone,
+		api.GroupService_ListMasters_FullMethodName:        anyone,
+		api.GroupService_Backup_FullMethodName:             operating, // which checks for secrets itself
+		api.GroupService_AddMaster_FullMethodName:          operating,
+		api.GroupService_RemoveMaster_FullMethodName:       operating,
+		api.GroupService_TransferLeadership_FullMethodName: operating,
+		api.IntegrityService_CheckState_FullMethodName:     masters,
+		api.IntegrityService_RejectState_FullMethodName:    {role: security.Master, audited: true},
+	}
 }
 
 // treePolicies are those of native under-stores, and of their modes.

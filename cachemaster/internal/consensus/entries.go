@@ -110,8 +110,8 @@ func (n *Node) checkCut(index uint64) error {
 }
 
 // checkStored verifies what Raft will read when it starts, and would panic on or trust.
-func (n *Node) checkStored() error {
-	last, err := n.checkLog(context.Background())
+func (n *Node) checkStored(ctx context.Context) error {
+	last, err := n.checkLog(ctx)
 	if err != nil {
 		return err
 	}

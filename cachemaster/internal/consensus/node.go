@@ -97,7 +97,7 @@ func (n *Node) Identify() (err error) {
 }
 
 // Open is Identify, and then opens and verifies the data directory. Close must be called, also if it fails.
-func (n *Node) Open() (err error) {
+func (n *Node) Open(ctx context.Context) (err error) {
 	if err := n.Identify(); err != nil {
 		return err
 	}
@@ -115,7 +115,7 @@ func (n *Node) Open() (err error) {
 	if err := n.snaps.removeHidden(); err != nil {
 		return err
 	}
-	if err := n.checkStored(); err != nil {
+	if err := n.checkStored(ctx); err != nil {
 		return err
 	}
 	return markDisk(n.deps.Dir)

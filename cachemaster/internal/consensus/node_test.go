@@ -39,7 +39,7 @@ func startAlone(t *testing.T) *Node {
 		t.Fatal(err)
 	}
 	n := New(testConfig(), Deps{Dir: t.TempDir(), Listener: l, Log: slog.New(slog.DiscardHandler), FSM: echoFSM{}, Applied: func() uint64 { return 0 }})
-	if err = n.Open(); err == nil {
+	if err = n.Open(t.Context()); err == nil {
 		err = n.Start([]raft.Server{{ID: raft.ServerID(n.ID()), Address: raft.ServerAddress(n.Address())}})
 	}
 	if err != nil {

@@ -2,7 +2,6 @@ package damage
 
 import (
 	"bytes"
-	"context"
 	"encoding/binary"
 	"errors"
 	"hash/fnv"
@@ -69,10 +68,14 @@ func (o Opener) OpenFile(name string, flag int, perm fs.FileMode) (*os.File, err
 }
 
 func lock(f *os.File) error {
-	for began := time.Now(); time.Since(began) < LockTimeout; time.Sleep(LockTimeout / 40) {
+	const attempts = 40
+	retry := time.NewTicker(LockTimeout / attempts)
+	defer retry.Stop()
+	for range attempts {
 		if err := unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB); !errors.Is(err, unix.EWOULDBLOCK) {
 			return err
 		}
+		<-retry.C
 	}
 	return bolterrors.ErrTimeout
 }
@@ -99,22 +102,23 @@ func (o Opener) check(f *os.File) error {
 	if w.pages = u64(meta[40:]); w.pages*w.pageSize > uint64(info.Size()) {
 		return Errorf(f.Name(), "it is cut short")
 	}
-	if err := w.run(context.Background(), u64(meta[16:])); err != nil {
+	if err := w.run(u64(meta[16:])); err != nil {
 		return err
 	}
 	return w.freeList(u64(meta[32:]))
 }
 
-// CheckPages checks those that a transaction reads, which must not be one that writes.
-func CheckPages(ctx context.Context, tx *bbolt.Tx) error {
+// CheckPages checks those that a transaction reads, which must not be one that writes. It ends with an
+// error of canceled, which may be nil.
+func CheckPages(tx *bbolt.Tx, canceled func() error) error {
 	f, err := os.Open(tx.DB().Path())
 	if err != nil {
 		return err
 	}
 	defer f.Close()
-	w := &walk{file: f, pageSize: uint64(tx.DB().Info().PageSize)}
+	w := &walk{file: f, pageSize: uint64(tx.DB().Info().PageSize), canceled: canceled}
 	w.pages = uint64(tx.Size()) / w.pageSize
-	return w.run(ctx, uint64(tx.Cursor().Bucket().Root()))
+	return w.run(uint64(tx.Cursor().Bucket().Root()))
 }
 
 // walk is one check of a file.
@@ -122,6 +126,7 @@ type walk struct {
 	file            *os.File
 	pageSize, pages uint64
 	buckets         []string
+	canceled        func() error
 
 	seen    []bool
 	buffers [maxDepth][]byte // by depth
@@ -133,6 +138,13 @@ type place struct {
 	depth       int
 	top         bool   // it is in the tree of the buckets
 	from, below []byte // the bounds of its keys; nil for none
+}
+
+func (w *walk) stopped() error {
+	if w.canceled == nil {
+		return nil
+	}
+	return w.canceled()
 }
 
 func (w *walk) damaged(id uint64, what string) error {
@@ -152,17 +164,17 @@ func (w *walk) meta(offset uint64) ([]byte, error) {
 	return b, nil
 }
 
-func (w *walk) run(ctx context.Context, root uint64) error {
+func (w *walk) run(root uint64) error {
 	// One pass in order fills the page cache far faster than the walk would.
 	const step = 1 << 20
 	buffer := make([]byte, min(step, w.pages*w.pageSize))
-	for at := uint64(0); at < w.pages*w.pageSize && ctx.Err() == nil; at += step {
+	for at := uint64(0); at < w.pages*w.pageSize && w.stopped() == nil; at += step {
 		if _, err := w.file.ReadAt(buffer, int64(at)); err != nil && !errors.Is(err, io.EOF) {
 			return err
 		}
 	}
 	w.seen = make([]bool, w.pages)
-	return w.tree(ctx, place{id: root, top: true})
+	return w.tree(place{id: root, top: true})
 }
 
 // claim notes that a page is in use, or free. None is so twice.
@@ -196,15 +208,15 @@ func (w *walk) read(id uint64, depth int) ([]byte, error) {
 	return page, nil
 }
 
-func (w *walk) tree(ctx context.Context, at place) error {
-	if err := ctx.Err(); err != nil {
+func (w *walk) tree(at place) error {
+	if err := w.stopped(); err != nil {
 		return err
 	}
 	page, err := w.read(at.id, at.depth)
 	if err != nil {
 		return err
 	}
-	return w.node(ctx, at, page)
+	return w.node(at, page)
 }
 
 // element is a key with a child, or with a value.
@@ -234,7 +246,7 @@ func elementOf(page []byte, i, offset uint64) (e element, end uint64) {
 }
 
 // node checks a branch or a leaf, and all below it.
-func (w *walk) node(ctx context.Context, at place, page []byte) error {
+func (w *walk) node(at place, page []byte) error {
 	kind, count := u16(page[8:]), u16(page[10:])
 	if kind != leafPage && (kind != branchPage || count == 0) {
 		return w.damaged(at.id, "is of the wrong kind")
@@ -253,16 +265,16 @@ func (w *walk) node(ctx context.Context, at place, page []byte) error {
 		}
 		var err error
 		if kind == leafPage {
-			err = w.value(ctx, at, e)
+			err = w.value(at, e)
 		} else if i > 0 {
-			err = w.tree(ctx, at.child(last, e.key))
+			err = w.tree(at.child(last, e.key))
 		}
 		if last = e; err != nil {
 			return err
 		}
 	}
 	if kind == branchPage {
-		return w.tree(ctx, at.child(last, at.below))
+		return w.tree(at.child(last, at.below))
 	}
 	return nil
 }
@@ -276,7 +288,7 @@ func (p place) child(e element, below []byte) place {
 }
 
 // value checks one of a leaf. No file of a master has buckets in buckets.
-func (w *walk) value(ctx context.Context, at place, e element) error {
+func (w *walk) value(at place, e element) error {
 	switch {
 	case at.top != (e.flags == bucketFlag):
 		return w.damaged(at.id, "confuses a bucket and a value")
@@ -285,9 +297,9 @@ func (w *walk) value(ctx context.Context, at place, e element) error {
 	case w.buckets != nil && !slices.Contains(w.buckets, string(e.key)):
 		return w.damaged(at.id, "has an unknown bucket")
 	case len(e.value) == bucketBytes:
-		return w.tree(ctx, place{id: u64(e.value), depth: at.depth + 1})
+		return w.tree(place{id: u64(e.value), depth: at.depth + 1})
 	case len(e.value) >= bucketBytes+headerBytes && u64(e.value) == 0 && u16(e.value[bucketBytes+8:]) == leafPage:
-		return w.node(ctx, place{id: at.id}, e.value[bucketBytes:])
+		return w.node(place{id: at.id}, e.value[bucketBytes:])
 	}
 	return w.damaged(at.id, "has a malformed bucket")
 }

@@ -38,11 +38,11 @@ const (
 )
 
 // Open opens the node's files. It comes before any call is served.
-func (s *Service) Open() error {
+func (s *Service) Open(ctx context.Context) error {
 	if s.Journal.Last().Stage == damage.Leaving {
 		return s.Node.Identify()
 	}
-	if err := s.Node.Open(); err != nil {
+	if err := s.Node.Open(ctx); err != nil {
 		return err
 	}
 	empty, err := s.Node.Empty()

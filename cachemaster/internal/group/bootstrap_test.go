@@ -25,7 +25,7 @@ func TestFoundIsDenied(t *testing.T) {
 	}
 	node := consensus.New(consensus.Config{ID: "m0"}, consensus.Deps{Dir: dir, Listener: l, Log: slog.New(slog.DiscardHandler), Applied: func() uint64 { return 0 }})
 	defer node.Close()
-	if err := node.Open(); err != nil {
+	if err := node.Open(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	s := New(Deps{Node: node, DataDir: dir})

@@ -29,9 +29,11 @@ type record struct {
 
 func (r record) hash() uint64 { return xxh3.HashSeed(r.value, xxh3.Hash(r.key)) }
 
+func (r record) checksum() uint32 { return uint32(r.hash()) }
+
 func (r record) withTrailer() []byte {
 	b := append(make([]byte, 0, len(r.value)+trailerBytes), r.value...)
-	return binary.BigEndian.AppendUint16(binary.BigEndian.AppendUint32(b, uint32(r.hash())), uint16(r.previous))
+	return binary.BigEndian.AppendUint16(binary.BigEndian.AppendUint32(b, r.checksum()), uint16(r.previous))
 }
 
 // Cursor reads a table in the order of its keys. The table must not change meanwhile. A nil key is
@@ -113,7 +115,7 @@ func (c *Cursor) take(key, stored []byte) error {
 	}
 	if n := len(stored) - trailerBytes; n >= 0 {
 		c.at.value, c.at.previous = stored[:n:n], link(binary.BigEndian.Uint16(stored[n+4:]))
-		if binary.BigEndian.Uint32(stored[n:]) == uint32(c.at.hash()) {
+		if binary.BigEndian.Uint32(stored[n:]) == c.at.checksum() {
 			return nil
 		}
 	}

@@ -3,7 +3,6 @@ package records
 import (
 	"bytes"
 	"cmp"
-	"context"
 	"slices"
 
 	"github.com/zeebo/xxh3"
@@ -69,28 +68,32 @@ func Digest(tx *bbolt.Tx) (digest uint64, err error) {
 	return digest, err
 }
 
-// Verify reads all records of all tables.
-func Verify(ctx context.Context, tx *bbolt.Tx) error {
-	return eachTable(tx, func(name string) error { return Open(tx, name).Verify(ctx) })
+// Verify reads all records of all tables, and compares them with the digests. It ends with an error
+// of canceled, which may be nil.
+func Verify(tx *bbolt.Tx, canceled func() error) error {
+	return eachTable(tx, func(name string) error { return Open(tx, name).Verify(canceled) })
 }
 
-// Verify reads all records, and compares them with the digest.
-func (t *Table) Verify(ctx context.Context) error {
-	if digest := t.sum(ctx); t.err == nil && digest != t.summary.digest {
+// Verify is the function of that name for one table.
+func (t *Table) Verify(canceled func() error) error {
+	if digest := t.sum(canceled); t.err == nil && digest != t.summary.digest {
 		t.err = t.damaged("its records do not match their digest")
 	}
 	return t.err
 }
 
 // sum returns the digest of the records that are there.
-func (t *Table) sum(ctx context.Context) (digest uint64) {
+func (t *Table) sum(canceled func() error) (digest uint64) {
 	t.do(func() (err error) {
 		if t.bucket == nil {
 			return nil
 		}
 		c := t.Cursor()
-		for err = c.seek(nil); err == nil && c.at.key != nil; err = cmp.Or(c.next(), ctx.Err()) {
+		for err = c.seek(nil); err == nil && c.at.key != nil; {
 			digest += c.at.hash()
+			if err = c.next(); err == nil && canceled != nil {
+				err = canceled()
+			}
 		}
 		return err
 	})
@@ -107,7 +110,7 @@ func Adopt(tx *bbolt.Tx) error {
 		}
 		return eachTable(tx, func(name string) error {
 			t := &Table{tx: tx, name: name, bucket: tx.Bucket([]byte(name))}
-			t.summary = summary{digest: t.sum(context.Background()), sequence: t.bucket.Sequence()}
+			t.summary = summary{digest: t.sum(nil), sequence: t.bucket.Sequence()}
 			t.do(t.saveSummary)
 			return t.err
 		})

@@ -53,7 +53,7 @@ func digestOf(t *testing.T, db *bbolt.DB) (digest uint64) {
 	t.Helper()
 	must.OK(t, db.View(func(tx *bbolt.Tx) (err error) {
 		digest, err = records.Digest(tx)
-		return errors.Join(err, records.Verify(t.Context(), tx), damage.CheckPages(t.Context(), tx))
+		return errors.Join(err, records.Verify(tx, nil), damage.CheckPages(tx, nil))
 	}))
 	return digest
 }
@@ -171,11 +171,11 @@ func TestReadsFindFlippedBits(t *testing.T) {
 	const keys = 160
 	m := evenKeys(keys)
 	flipping(t, filled(t, m, true), func(tx *bbolt.Tx) error {
-		if err := damage.CheckPages(t.Context(), tx); err != nil && (testmode.Race || strings.Contains(err.Error(), "used twice")) {
+		if err := damage.CheckPages(tx, nil); err != nil && (testmode.Race || strings.Contains(err.Error(), "used twice")) {
 			return nil // the process would end: bbolt follows a cycle for ever, and the race detector forbids wild pointers
 		}
 		if damage.In(records.CheckRoot(tx)) != nil {
-			return nil
+			return nil //nolint:nilerr // damage that is found is a right answer
 		}
 		return m.differs(func() *records.Table { return records.Open(tx, t.Name()) }, keys)
 	})
@@ -187,13 +187,13 @@ func TestVerifyFindsFlippedBits(t *testing.T) {
 	const keys = 160
 	m, found := evenKeys(keys), 0
 	flipping(t, filled(t, m, false), func(tx *bbolt.Tx) error {
-		err := damage.CheckPages(t.Context(), tx)
+		err := damage.CheckPages(tx, nil)
 		if err == nil {
-			err = records.Verify(t.Context(), tx)
+			err = records.Verify(tx, nil)
 		}
 		if damage.In(err) != nil {
 			found++
-			return nil
+			return nil //nolint:nilerr // damage that is found is a right answer
 		}
 		return errors.Join(err, m.differs(func() *records.Table { return records.Open(tx, t.Name()) }, keys))
 	})
@@ -207,7 +207,7 @@ func TestOverwrittenDamageStaysVisible(t *testing.T) {
 	db := filled(t, model{"a": "1"}, false)
 	must.OK(t, db.Update(func(tx *bbolt.Tx) error { return tx.Bucket([]byte(t.Name())).Put([]byte("a"), []byte("3")) }))
 	change(t, db, func(table *records.Table) { table.Put([]byte("a"), slices.Concat(table.Get([]byte("a")), []byte("0"))) })
-	if err := db.View(func(tx *bbolt.Tx) error { return records.Verify(t.Context(), tx) }); damage.In(err) == nil {
+	if err := db.View(func(tx *bbolt.Tx) error { return records.Verify(tx, nil) }); damage.In(err) == nil {
 		t.Errorf("a value that was made from a damaged one: %v", err)
 	}
 }

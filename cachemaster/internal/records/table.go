@@ -15,6 +15,7 @@ type Table struct {
 	tx      *bbolt.Tx
 	name    string
 	bucket  *bbolt.Bucket // nil before the first record
+	point   *bbolt.Cursor // for one key at a time, which saves allocations
 	summary summary
 	changed bool
 	err     error
@@ -88,9 +89,17 @@ func (t *Table) Cursor() Cursor {
 	return Cursor{table: t, bolt: t.bucket.Cursor()}
 }
 
+// pointCursor is Cursor for a use that ends before the next one.
+func (t *Table) pointCursor() Cursor {
+	if t.point == nil && t.bucket != nil {
+		t.point = t.bucket.Cursor()
+	}
+	return Cursor{table: t, bolt: t.point}
+}
+
 // Get returns the value of a key; nil if there is none.
 func (t *Table) Get(key []byte) []byte {
-	c := t.Cursor()
+	c := t.pointCursor()
 	if found, value := c.Seek(key); bytes.Equal(found, key) {
 		return value
 	}
@@ -148,7 +157,7 @@ func (t *Table) write(step func() error) {
 // Put sets the value of a key. The value must not change before the transaction ends.
 func (t *Table) Put(key, value []byte) {
 	t.write(func() error {
-		c := t.Cursor()
+		c := t.pointCursor()
 		if err := c.seek(key); err != nil {
 			return err
 		}
@@ -169,7 +178,7 @@ func (t *Table) Delete(key []byte) {
 		return
 	}
 	t.write(func() error {
-		c := t.Cursor()
+		c := t.pointCursor()
 		if err := c.seek(key); err != nil || c.at.key == nil || !bytes.Equal(c.at.key, key) {
 			return err
 		}

@@ -42,7 +42,7 @@ func elected(t *testing.T) *Replica {
 		Applied: func() uint64 { return 0 }, AddressOf: func(string) string { return "" },
 	})
 	t.Cleanup(func() { must.OK(t, errors.Join(n.Close(), store.Close())) })
-	must.OK(t, n.Open())
+	must.OK(t, n.Open(t.Context()))
 	must.OK(t, n.Start([]raft.Server{{ID: raft.ServerID(n.ID()), Address: raft.ServerAddress(n.Address())}}))
 	must.Eventually(t, "the election", func() bool { return n.CatchUp() == nil })
 	return New(Deps{Node: n, Store: store, GRPC: "127.0.0.1:1", Veto: func(context.Context) error { return nil }, Clock: await.SystemClock{}, Log: log})
