@@ -313,7 +313,7 @@ func TestRebuildWithoutConfiguredMasters(t *testing.T) {
 	t.Parallel()
 	g := newGroup(t, 1, 3)
 	foreign := start(t, t.TempDir(), nil, testConfig())
-	g.deps[0].Masters = []string{foreign.m.raft.GRPC}
+	g.deps[0].Masters = []string{strings.Replace(foreign.m.raft.GRPC, ":", ":0", 1)} // sorts first, and so is asked first
 	g.start(0)
 	_, l := g.leader()
 	l.m.bindNative(t, true)

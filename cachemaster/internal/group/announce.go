@@ -61,6 +61,13 @@ func (s *Service) setApart(apart bool) {
 }
 
 func (s *Service) announceOnce(ctx context.Context) (*api.AnnounceReply, error) {
+	if s.ownDamage() != "" { // its state may be empty, and the leader of another cluster would answer too
+		leader, err := s.findLeader(ctx)
+		if err != nil {
+			return nil, err
+		}
+		return s.announceTo(ctx, []string{leader.GetAddress()})
+	}
 	addresses := s.others()
 	if s.Raft.Running() {
 		if leader := s.Raft.State().Masters[s.Node.LeaderID()].GRPC; leader != "" && leader != s.Raft.GRPC {
