@@ -30,6 +30,7 @@ func useOfWorkers(t *testing.T, master *harness.Process) {
 			return err
 		}
 		meta["format"], meta["features"] = 2, []map[string]any{{"name": "ufs-set", "version": "v9", "workers": true}}
+		delete(meta, "summaries") // as any writer must that does not keep the digests: else this is damage
 		b, err := json.Marshal(meta)
 		if err != nil {
 			return err
