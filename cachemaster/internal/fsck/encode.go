@@ -35,9 +35,9 @@ func (s *Service) Encode(r *api.EncodeRequest, stream api.FsckService_EncodeServ
 	}
 	defer s.running.Release(1)
 	last, progressed := &api.EncodeReply{}, time.Now()
-	for first := true; ; first = false {
+	for round := 0; ; round++ {
 		began := time.Now()
-		now, err := s.countEncoded(ctx, string(r.GetPath()), first)
+		now, err := s.countEncoded(ctx, string(r.GetPath()), round)
 		if err != nil {
 			return err
 		}
@@ -57,8 +57,9 @@ func (s *Service) Encode(r *api.EncodeRequest, stream api.FsckService_EncodeServ
 	}
 }
 
-// countEncoded counts the bytes of the files at and below a path. With ask, it first marks their segments.
-func (s *Service) countEncoded(ctx context.Context, p string, ask bool) (*api.EncodeReply, error) {
+// countEncoded counts the bytes of the files at and below a path. The first round marks their segments.
+// The second marks those into which a compaction has moved bytes before their mark was committed.
+func (s *Service) countEncoded(ctx context.Context, p string, round int) (*api.EncodeReply, error) {
 	tops, err := s.encodable(p)
 	if err != nil {
 		return nil, err
@@ -69,6 +70,7 @@ func (s *Service) countEncoded(ctx context.Context, p string, ask bool) (*api.En
 		file, _ := pager.Tx().Inode(id)
 		for span := range pager.Spans(file.GetContent()) {
 			segment := pager.Segment(span.Segment)
+			ask := round == 0 || round == 1 && segment.GetCompacted()
 			if ask && !segment.GetAsked() && !upkeep.Settled(segment) {
 				unasked[span.Segment] = true
 			}

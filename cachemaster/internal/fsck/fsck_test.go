@@ -81,23 +81,29 @@ func (l *listing) Recv() (reply *api.ListReplicasReply, _ error) {
 	return reply, nil
 }
 
-// twoFiles returns the service of a volume whose two files share a segment on two workers.
-func twoFiles(t *testing.T, w1, w2 worker) *Service {
+// beginSegment allocates one on w1 and w2 in a new session, in which apply makes further changes.
+func beginSegment(t *testing.T, commit func(context.Context, *api.TreeOp) (*api.TreeResult, error)) (apply func(*api.TreeOp) uint64, id uint64) {
 	t.Helper()
-	m := treetest.New(t)
 	var session, stamps uint64
-	apply := func(op *api.TreeOp) uint64 {
+	apply = func(op *api.TreeOp) uint64 {
 		if stamps++; session != 0 {
 			op.Stamp = &api.Stamp{Session: session, Number: stamps}
 		}
-		result, err := m.ApplyTree(t.Context(), op)
+		result, err := commit(t.Context(), op)
 		must.OK(t, err)
 		return result.GetId()
 	}
 	session = apply(&api.TreeOp{Change: &api.TreeOp_OpenSession{OpenSession: &api.TreeSession{Worker: "w1"}}})
-	id := apply(&api.TreeOp{Change: &api.TreeOp_Segments{Segments: &api.TreeSegments{
+	return apply, apply(&api.TreeOp{Change: &api.TreeOp_Segments{Segments: &api.TreeSegments{
 		Allocate: 1, Quorum: 2, Secondaries: []*api.TreeSecondaries{{Workers: []string{"w2"}}},
 	}}})
+}
+
+// twoFiles returns the service of a volume whose two files share a segment on two workers.
+func twoFiles(t *testing.T, w1, w2 worker) *Service {
+	t.Helper()
+	m := treetest.New(t)
+	apply, id := beginSegment(t, m.ApplyTree)
 	for name, position := range map[string]int64{"a": recordA, "b": recordB} {
 		apply(&api.TreeOp{Change: &api.TreeOp_Commit{Commit: &api.TreeCommit{
 			Inode: m.Make(t, name, syscall.S_IFREG), Size: recordSize,
