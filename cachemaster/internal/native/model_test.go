@@ -484,17 +484,19 @@ func isHeld(k *api.PendingKey) bool {
 }
 
 // checkConflicts wants each of our versions to be in the bucket and reported, if it has not kept its path.
+// A later write through a hard link replaces that object, and so waits for a refused file like any replacement.
 func (m *model) checkConflicts(failed []*api.PendingKey) {
-	all, reported := m.snapshot(), map[string]bool{}
+	all, reported, held := m.snapshot(), map[string]bool{}, map[string]bool{}
 	for _, k := range failed {
 		reported[strings.TrimPrefix(string(k.GetSavedAs()), "/")] = true
+		held[string(k.GetPath()[1:])] = isHeld(k)
 		m.require(k.GetState() != api.PendingKey_STATE_REFUSED || isHeld(k) || strings.Contains(string(k.GetReason()), "its bytes were in another object"), "a flush names %v", k)
 	}
 	for p, f := range m.files() {
 		want, known := m.bytesOfTag(f.Tag())
 		if strings.HasPrefix(p, ufs.ConflictsDir) {
 			m.require(reported[p], "the conflict %q is not among %v", p, failed)
-			m.require(!known || all[p].data == want || m.wasDestroyed(want), "the bucket lacks %q at %q", want, p)
+			m.require(!known || all[p].data == want || m.wasDestroyed(want) || held[p] && all[p].data != "", "the bucket lacks %q at %q", want, p)
 		}
 		m.checkPath(p)
 	}
