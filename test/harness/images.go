@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
+
+	"golang.org/x/sys/unix"
 )
 
 // CopyDir makes a directory, which may be a mount point, a copy of another one.
@@ -30,10 +32,18 @@ func (p *Process) SaveImage(ctx context.Context, to string) error {
 	return errors.Join(CopyDir(ctx, p.DataDir(), to), p.Resume())
 }
 
-// LoadImage kills the process, and replaces its data directory by a copy of an image.
+// LoadImage kills the process, and replaces its data directory by a copy of an image. Like a
+// restored volume, that survives a power cut.
 func (p *Process) LoadImage(ctx context.Context, from string) error {
 	p.Kill()
-	return CopyDir(ctx, from, p.DataDir())
+	if err := CopyDir(ctx, from, p.DataDir()); err != nil {
+		return err
+	}
+	dir, err := os.Open(p.DataDir())
+	if err != nil {
+		return err
+	}
+	return errors.Join(unix.Syncfs(int(dir.Fd())), dir.Close())
 }
 
 // Clone makes a worker with a copy of another one's data directory, on other ports of its host. It is
