@@ -34,10 +34,14 @@ func (s *Service) Encode(r *api.EncodeRequest, stream api.FsckService_EncodeServ
 		return errBusy
 	}
 	defer s.running.Release(1)
-	last, progressed := &api.EncodeReply{}, time.Now()
-	for round := 0; ; round++ {
+	last, called, progressed := &api.EncodeReply{}, time.Now().UnixNano(), time.Now()
+	// The first count marks all segments. Bytes lose their mark if a compaction moves them before it
+	// is committed, or out of shards. They keep their age, by which the later counts find them.
+	asks := func(*api.TreeSegment) bool { return true }
+	moved := func(s *api.TreeSegment) bool { return s.GetCompacted() && s.GetChangedNs() <= called }
+	for ; ; asks = moved {
 		began := time.Now()
-		now, err := s.countEncoded(ctx, string(r.GetPath()), round)
+		now, err := s.countEncoded(ctx, string(r.GetPath()), asks)
 		if err != nil {
 			return err
 		}
@@ -57,9 +61,8 @@ func (s *Service) Encode(r *api.EncodeRequest, stream api.FsckService_EncodeServ
 	}
 }
 
-// countEncoded counts the bytes of the files at and below a path. The first round marks their segments.
-// The second marks those into which a compaction has moved bytes before their mark was committed.
-func (s *Service) countEncoded(ctx context.Context, p string, round int) (*api.EncodeReply, error) {
+// countEncoded counts the bytes of the files at and below a path, and marks the segments that asks selects.
+func (s *Service) countEncoded(ctx context.Context, p string, asks func(*api.TreeSegment) bool) (*api.EncodeReply, error) {
 	tops, err := s.encodable(p)
 	if err != nil {
 		return nil, err
@@ -70,7 +73,7 @@ func (s *Service) countEncoded(ctx context.Context, p string, round int) (*api.E
 		file, _ := pager.Tx().Inode(id)
 		for span := range pager.Spans(file.GetContent()) {
 			segment := pager.Segment(span.Segment)
-			ask := round == 0 || round == 1 && segment.GetCompacted()
+			ask := asks(segment)
 			if ask && !segment.GetAsked() && !upkeep.Settled(segment) {
 				unasked[span.Segment] = true
 			}
