@@ -350,9 +350,10 @@ type AnnounceRequest struct {
 	Http          string                 `protobuf:"bytes,3,opt,name=http,proto3" json:"http,omitempty"`
 	Raft          string                 `protobuf:"bytes,4,opt,name=raft,proto3" json:"raft,omitempty"`
 	AppliedIndex  uint64                 `protobuf:"varint,5,opt,name=applied_index,json=appliedIndex,proto3" json:"applied_index,omitempty"`
-	Empty         bool                   `protobuf:"varint,6,opt,name=empty,proto3" json:"empty,omitempty"`  // its disk is, and it does not take part yet
-	Build         *Build                 `protobuf:"bytes,7,opt,name=build,proto3" json:"build,omitempty"`   // absent: an older one
-	Damage        string                 `protobuf:"bytes,8,opt,name=damage,proto3" json:"damage,omitempty"` // why it is being rebuilt; empty if it is not
+	Empty         bool                   `protobuf:"varint,6,opt,name=empty,proto3" json:"empty,omitempty"`                         // its disk is, and it does not take part yet
+	Build         *Build                 `protobuf:"bytes,7,opt,name=build,proto3" json:"build,omitempty"`                          // absent: an older one
+	Damage        string                 `protobuf:"bytes,8,opt,name=damage,proto3" json:"damage,omitempty"`                        // why it is being rebuilt; empty if it is not
+	DiskFault     string                 `protobuf:"bytes,9,opt,name=disk_fault,json=diskFault,proto3" json:"disk_fault,omitempty"` // its disk hangs, fails or is nearly full; empty if all is well
 	Security      *MemberSecurity        `protobuf:"bytes,90,opt,name=security,proto3" json:"security,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -444,6 +445,13 @@ func (x *AnnounceRequest) GetDamage() string {
 	return ""
 }
 
+func (x *AnnounceRequest) GetDiskFault() string {
+	if x != nil {
+		return x.DiskFault
+	}
+	return ""
+}
+
 func (x *AnnounceRequest) GetSecurity() *MemberSecurity {
 	if x != nil {
 		return x.Security
@@ -465,6 +473,7 @@ type AnnounceReply struct {
 	Native         *NativeHealth     `protobuf:"bytes,100,opt,name=native,proto3" json:"native,omitempty"`
 	OldImage       string            `protobuf:"bytes,4,opt,name=old_image,json=oldImage,proto3" json:"old_image,omitempty"`                                                                                             // as in StatusReply
 	DamagedMasters map[string]string `protobuf:"bytes,5,rep,name=damaged_masters,json=damagedMasters,proto3" json:"damaged_masters,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"` // as in StatusReply
+	MasterDisks    map[string]string `protobuf:"bytes,6,rep,name=master_disks,json=masterDisks,proto3" json:"master_disks,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`          // likewise
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -551,6 +560,13 @@ func (x *AnnounceReply) GetOldImage() string {
 func (x *AnnounceReply) GetDamagedMasters() map[string]string {
 	if x != nil {
 		return x.DamagedMasters
+	}
+	return nil
+}
+
+func (x *AnnounceReply) GetMasterDisks() map[string]string {
+	if x != nil {
+		return x.MasterDisks
 	}
 	return nil
 }
@@ -1258,7 +1274,7 @@ const file_group_proto_rawDesc = "" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04disk\x18\x02 \x01(\tR\x04disk\x12\x18\n" +
 	"\afounded\x18\x03 \x01(\bR\afounded\x12\x14\n" +
-	"\x05known\x18\x04 \x01(\bR\x05known\"\x93\x02\n" +
+	"\x05known\x18\x04 \x01(\bR\x05known\"\xb2\x02\n" +
 	"\x0fAnnounceRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04grpc\x18\x02 \x01(\tR\x04grpc\x12\x12\n" +
@@ -1267,8 +1283,10 @@ const file_group_proto_rawDesc = "" +
 	"\rapplied_index\x18\x05 \x01(\x04R\fappliedIndex\x12\x14\n" +
 	"\x05empty\x18\x06 \x01(\bR\x05empty\x12(\n" +
 	"\x05build\x18\a \x01(\v2\x12.millrace.v1.BuildR\x05build\x12\x16\n" +
-	"\x06damage\x18\b \x01(\tR\x06damage\x127\n" +
-	"\bsecurity\x18Z \x01(\v2\x1b.millrace.v1.MemberSecurityR\bsecurity\"\x9a\x05\n" +
+	"\x06damage\x18\b \x01(\tR\x06damage\x12\x1d\n" +
+	"\n" +
+	"disk_fault\x18\t \x01(\tR\tdiskFault\x127\n" +
+	"\bsecurity\x18Z \x01(\v2\x1b.millrace.v1.MemberSecurityR\bsecurity\"\xaa\x06\n" +
 	"\rAnnounceReply\x12\x16\n" +
 	"\x06member\x18\x01 \x01(\bR\x06member\x12D\n" +
 	"\bversions\x18\x02 \x03(\v2(.millrace.v1.AnnounceReply.VersionsEntryR\bversions\x12>\n" +
@@ -1277,7 +1295,8 @@ const file_group_proto_rawDesc = "" +
 	"\bsecurity\x18Z \x03(\v2\x1b.millrace.v1.MemberSecurityR\bsecurity\x121\n" +
 	"\x06native\x18d \x01(\v2\x19.millrace.v1.NativeHealthR\x06native\x12\x1b\n" +
 	"\told_image\x18\x04 \x01(\tR\boldImage\x12W\n" +
-	"\x0fdamaged_masters\x18\x05 \x03(\v2..millrace.v1.AnnounceReply.DamagedMastersEntryR\x0edamagedMasters\x1a;\n" +
+	"\x0fdamaged_masters\x18\x05 \x03(\v2..millrace.v1.AnnounceReply.DamagedMastersEntryR\x0edamagedMasters\x12N\n" +
+	"\fmaster_disks\x18\x06 \x03(\v2+.millrace.v1.AnnounceReply.MasterDisksEntryR\vmasterDisks\x1a;\n" +
 	"\rVersionsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1aM\n" +
@@ -1285,6 +1304,9 @@ const file_group_proto_rawDesc = "" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12(\n" +
 	"\x05value\x18\x02 \x01(\v2\x12.millrace.v1.BuildR\x05value:\x028\x01\x1aA\n" +
 	"\x13DamagedMastersEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a>\n" +
+	"\x10MasterDisksEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x0f\n" +
 	"\rLeaderRequest\"\x8c\x01\n" +
@@ -1352,7 +1374,7 @@ func file_group_proto_rawDescGZIP() []byte {
 	return file_group_proto_rawDescData
 }
 
-var file_group_proto_msgTypes = make([]protoimpl.MessageInfo, 25)
+var file_group_proto_msgTypes = make([]protoimpl.MessageInfo, 26)
 var file_group_proto_goTypes = []any{
 	(*CheckStateRequest)(nil),         // 0: millrace.v1.CheckStateRequest
 	(*CheckStateReply)(nil),           // 1: millrace.v1.CheckStateReply
@@ -1379,48 +1401,50 @@ var file_group_proto_goTypes = []any{
 	nil,                               // 22: millrace.v1.AnnounceReply.VersionsEntry
 	nil,                               // 23: millrace.v1.AnnounceReply.BuildsEntry
 	nil,                               // 24: millrace.v1.AnnounceReply.DamagedMastersEntry
-	(*Build)(nil),                     // 25: millrace.v1.Build
-	(*MemberSecurity)(nil),            // 26: millrace.v1.MemberSecurity
-	(*UFSTrouble)(nil),                // 27: millrace.v1.UFSTrouble
-	(*NativeHealth)(nil),              // 28: millrace.v1.NativeHealth
+	nil,                               // 25: millrace.v1.AnnounceReply.MasterDisksEntry
+	(*Build)(nil),                     // 26: millrace.v1.Build
+	(*MemberSecurity)(nil),            // 27: millrace.v1.MemberSecurity
+	(*UFSTrouble)(nil),                // 28: millrace.v1.UFSTrouble
+	(*NativeHealth)(nil),              // 29: millrace.v1.NativeHealth
 }
 var file_group_proto_depIdxs = []int32{
-	25, // 0: millrace.v1.AnnounceRequest.build:type_name -> millrace.v1.Build
-	26, // 1: millrace.v1.AnnounceRequest.security:type_name -> millrace.v1.MemberSecurity
+	26, // 0: millrace.v1.AnnounceRequest.build:type_name -> millrace.v1.Build
+	27, // 1: millrace.v1.AnnounceRequest.security:type_name -> millrace.v1.MemberSecurity
 	22, // 2: millrace.v1.AnnounceReply.versions:type_name -> millrace.v1.AnnounceReply.VersionsEntry
 	23, // 3: millrace.v1.AnnounceReply.builds:type_name -> millrace.v1.AnnounceReply.BuildsEntry
-	27, // 4: millrace.v1.AnnounceReply.ufs_troubles:type_name -> millrace.v1.UFSTrouble
-	26, // 5: millrace.v1.AnnounceReply.security:type_name -> millrace.v1.MemberSecurity
-	28, // 6: millrace.v1.AnnounceReply.native:type_name -> millrace.v1.NativeHealth
+	28, // 4: millrace.v1.AnnounceReply.ufs_troubles:type_name -> millrace.v1.UFSTrouble
+	27, // 5: millrace.v1.AnnounceReply.security:type_name -> millrace.v1.MemberSecurity
+	29, // 6: millrace.v1.AnnounceReply.native:type_name -> millrace.v1.NativeHealth
 	24, // 7: millrace.v1.AnnounceReply.damaged_masters:type_name -> millrace.v1.AnnounceReply.DamagedMastersEntry
-	11, // 8: millrace.v1.ListMastersReply.masters:type_name -> millrace.v1.GroupMember
-	21, // 9: millrace.v1.BackupReply.end:type_name -> millrace.v1.BackupEnd
-	25, // 10: millrace.v1.AnnounceReply.BuildsEntry.value:type_name -> millrace.v1.Build
-	4,  // 11: millrace.v1.GroupService.Found:input_type -> millrace.v1.FoundRequest
-	6,  // 12: millrace.v1.GroupService.Announce:input_type -> millrace.v1.AnnounceRequest
-	8,  // 13: millrace.v1.GroupService.Leader:input_type -> millrace.v1.LeaderRequest
-	10, // 14: millrace.v1.GroupService.ListMasters:input_type -> millrace.v1.ListMastersRequest
-	13, // 15: millrace.v1.GroupService.AddMaster:input_type -> millrace.v1.AddMasterRequest
-	15, // 16: millrace.v1.GroupService.RemoveMaster:input_type -> millrace.v1.RemoveMasterRequest
-	17, // 17: millrace.v1.GroupService.TransferLeadership:input_type -> millrace.v1.TransferLeadershipRequest
-	19, // 18: millrace.v1.GroupService.Backup:input_type -> millrace.v1.BackupRequest
-	0,  // 19: millrace.v1.IntegrityService.CheckState:input_type -> millrace.v1.CheckStateRequest
-	2,  // 20: millrace.v1.IntegrityService.RejectState:input_type -> millrace.v1.RejectStateRequest
-	5,  // 21: millrace.v1.GroupService.Found:output_type -> millrace.v1.FoundReply
-	7,  // 22: millrace.v1.GroupService.Announce:output_type -> millrace.v1.AnnounceReply
-	9,  // 23: millrace.v1.GroupService.Leader:output_type -> millrace.v1.LeaderReply
-	12, // 24: millrace.v1.GroupService.ListMasters:output_type -> millrace.v1.ListMastersReply
-	14, // 25: millrace.v1.GroupService.AddMaster:output_type -> millrace.v1.AddMasterReply
-	16, // 26: millrace.v1.GroupService.RemoveMaster:output_type -> millrace.v1.RemoveMasterReply
-	18, // 27: millrace.v1.GroupService.TransferLeadership:output_type -> millrace.v1.TransferLeadershipReply
-	20, // 28: millrace.v1.GroupService.Backup:output_type -> millrace.v1.BackupReply
-	1,  // 29: millrace.v1.IntegrityService.CheckState:output_type -> millrace.v1.CheckStateReply
-	3,  // 30: millrace.v1.IntegrityService.RejectState:output_type -> millrace.v1.RejectStateReply
-	21, // [21:31] is the sub-list for method output_type
-	11, // [11:21] is the sub-list for method input_type
-	11, // [11:11] is the sub-list for extension type_name
-	11, // [11:11] is the sub-list for extension extendee
-	0,  // [0:11] is the sub-list for field type_name
+	25, // 8: millrace.v1.AnnounceReply.master_disks:type_name -> millrace.v1.AnnounceReply.MasterDisksEntry
+	11, // 9: millrace.v1.ListMastersReply.masters:type_name -> millrace.v1.GroupMember
+	21, // 10: millrace.v1.BackupReply.end:type_name -> millrace.v1.BackupEnd
+	26, // 11: millrace.v1.AnnounceReply.BuildsEntry.value:type_name -> millrace.v1.Build
+	4,  // 12: millrace.v1.GroupService.Found:input_type -> millrace.v1.FoundRequest
+	6,  // 13: millrace.v1.GroupService.Announce:input_type -> millrace.v1.AnnounceRequest
+	8,  // 14: millrace.v1.GroupService.Leader:input_type -> millrace.v1.LeaderRequest
+	10, // 15: millrace.v1.GroupService.ListMasters:input_type -> millrace.v1.ListMastersRequest
+	13, // 16: millrace.v1.GroupService.AddMaster:input_type -> millrace.v1.AddMasterRequest
+	15, // 17: millrace.v1.GroupService.RemoveMaster:input_type -> millrace.v1.RemoveMasterRequest
+	17, // 18: millrace.v1.GroupService.TransferLeadership:input_type -> millrace.v1.TransferLeadershipRequest
+	19, // 19: millrace.v1.GroupService.Backup:input_type -> millrace.v1.BackupRequest
+	0,  // 20: millrace.v1.IntegrityService.CheckState:input_type -> millrace.v1.CheckStateRequest
+	2,  // 21: millrace.v1.IntegrityService.RejectState:input_type -> millrace.v1.RejectStateRequest
+	5,  // 22: millrace.v1.GroupService.Found:output_type -> millrace.v1.FoundReply
+	7,  // 23: millrace.v1.GroupService.Announce:output_type -> millrace.v1.AnnounceReply
+	9,  // 24: millrace.v1.GroupService.Leader:output_type -> millrace.v1.LeaderReply
+	12, // 25: millrace.v1.GroupService.ListMasters:output_type -> millrace.v1.ListMastersReply
+	14, // 26: millrace.v1.GroupService.AddMaster:output_type -> millrace.v1.AddMasterReply
+	16, // 27: millrace.v1.GroupService.RemoveMaster:output_type -> millrace.v1.RemoveMasterReply
+	18, // 28: millrace.v1.GroupService.TransferLeadership:output_type -> millrace.v1.TransferLeadershipReply
+	20, // 29: millrace.v1.GroupService.Backup:output_type -> millrace.v1.BackupReply
+	1,  // 30: millrace.v1.IntegrityService.CheckState:output_type -> millrace.v1.CheckStateReply
+	3,  // 31: millrace.v1.IntegrityService.RejectState:output_type -> millrace.v1.RejectStateReply
+	22, // [22:32] is the sub-list for method output_type
+	12, // [12:22] is the sub-list for method input_type
+	12, // [12:12] is the sub-list for extension type_name
+	12, // [12:12] is the sub-list for extension extendee
+	0,  // [0:12] is the sub-list for field type_name
 }
 
 func init() { file_group_proto_init() }
@@ -1437,7 +1461,7 @@ func file_group_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_group_proto_rawDesc), len(file_group_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   25,
+			NumMessages:   26,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

@@ -1829,6 +1829,7 @@ type StatusReply struct {
 	WorkerCounters map[string]*Counters `protobuf:"bytes,45,rep,name=worker_counters,json=workerCounters,proto3" json:"worker_counters,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"` // each worker's part of counters, by its ID
 	OldImage       string               `protobuf:"bytes,12,opt,name=old_image,json=oldImage,proto3" json:"old_image,omitempty"`                                                                                             // how the leader knows that its state is not the newest; empty if it does not
 	DamagedMasters map[string]string    `protobuf:"bytes,13,rep,name=damaged_masters,json=damagedMasters,proto3" json:"damaged_masters,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"` // why masters are being rebuilt, by ID
+	MasterDisks    map[string]string    `protobuf:"bytes,14,rep,name=master_disks,json=masterDisks,proto3" json:"master_disks,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`          // what is wrong with the disks of masters, by ID
 	Native         *NativeHealth        `protobuf:"bytes,100,opt,name=native,proto3" json:"native,omitempty"`                                                                                                                // absent without a native under-store, a leader, or its first survey
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
@@ -1979,6 +1980,13 @@ func (x *StatusReply) GetOldImage() string {
 func (x *StatusReply) GetDamagedMasters() map[string]string {
 	if x != nil {
 		return x.DamagedMasters
+	}
+	return nil
+}
+
+func (x *StatusReply) GetMasterDisks() map[string]string {
+	if x != nil {
+		return x.MasterDisks
 	}
 	return nil
 }
@@ -3615,7 +3623,7 @@ const file_master_proto_rawDesc = "" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\x12\x14\n" +
 	"\x05state\x18\x03 \x01(\tR\x05state\x12\x18\n" +
 	"\aversion\x18\x04 \x01(\tR\aversion\x12\x12\n" +
-	"\x04http\x18( \x01(\tR\x04http\"\xb2\b\n" +
+	"\x04http\x18( \x01(\tR\x04http\"\xc0\t\n" +
 	"\vStatusReply\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x16\n" +
@@ -3635,12 +3643,16 @@ const file_master_proto_rawDesc = "" +
 	"\bsecurity\x18Z \x03(\v2\x1b.millrace.v1.MemberSecurityR\bsecurity\x12U\n" +
 	"\x0fworker_counters\x18- \x03(\v2,.millrace.v1.StatusReply.WorkerCountersEntryR\x0eworkerCounters\x12\x1b\n" +
 	"\told_image\x18\f \x01(\tR\boldImage\x12U\n" +
-	"\x0fdamaged_masters\x18\r \x03(\v2,.millrace.v1.StatusReply.DamagedMastersEntryR\x0edamagedMasters\x121\n" +
+	"\x0fdamaged_masters\x18\r \x03(\v2,.millrace.v1.StatusReply.DamagedMastersEntryR\x0edamagedMasters\x12L\n" +
+	"\fmaster_disks\x18\x0e \x03(\v2).millrace.v1.StatusReply.MasterDisksEntryR\vmasterDisks\x121\n" +
 	"\x06native\x18d \x01(\v2\x19.millrace.v1.NativeHealthR\x06native\x1aX\n" +
 	"\x13WorkerCountersEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12+\n" +
 	"\x05value\x18\x02 \x01(\v2\x15.millrace.v1.CountersR\x05value:\x028\x01\x1aA\n" +
 	"\x13DamagedMastersEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a>\n" +
+	"\x10MasterDisksEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"t\n" +
 	"\n" +
@@ -3807,7 +3819,7 @@ func file_master_proto_rawDescGZIP() []byte {
 	return file_master_proto_rawDescData
 }
 
-var file_master_proto_msgTypes = make([]protoimpl.MessageInfo, 54)
+var file_master_proto_msgTypes = make([]protoimpl.MessageInfo, 55)
 var file_master_proto_goTypes = []any{
 	(*AuthorizeTicketRequest)(nil), // 0: millrace.v1.AuthorizeTicketRequest
 	(*AuthorizeTicketReply)(nil),   // 1: millrace.v1.AuthorizeTicketReply
@@ -3863,122 +3875,124 @@ var file_master_proto_goTypes = []any{
 	nil,                            // 51: millrace.v1.SetUFSRequest.OptionsEntry
 	nil,                            // 52: millrace.v1.StatusReply.WorkerCountersEntry
 	nil,                            // 53: millrace.v1.StatusReply.DamagedMastersEntry
-	(*Entry)(nil),                  // 54: millrace.v1.Entry
-	(*ClientParts)(nil),            // 55: millrace.v1.ClientParts
-	(*UFSMount)(nil),               // 56: millrace.v1.UFSMount
-	(*Mounts)(nil),                 // 57: millrace.v1.Mounts
-	(*UFSTrouble)(nil),             // 58: millrace.v1.UFSTrouble
-	(*WorkerInfo)(nil),             // 59: millrace.v1.WorkerInfo
-	(*Counters)(nil),               // 60: millrace.v1.Counters
-	(*RuleStatus)(nil),             // 61: millrace.v1.RuleStatus
-	(*MemberSecurity)(nil),         // 62: millrace.v1.MemberSecurity
-	(*NativeHealth)(nil),           // 63: millrace.v1.NativeHealth
-	(*Placement)(nil),              // 64: millrace.v1.Placement
-	(*Build)(nil),                  // 65: millrace.v1.Build
-	(*WorkerAddresses)(nil),        // 66: millrace.v1.WorkerAddresses
-	(*Rules)(nil),                  // 67: millrace.v1.Rules
-	(*Tier)(nil),                   // 68: millrace.v1.Tier
-	(*WorkerWrites)(nil),           // 69: millrace.v1.WorkerWrites
+	nil,                            // 54: millrace.v1.StatusReply.MasterDisksEntry
+	(*Entry)(nil),                  // 55: millrace.v1.Entry
+	(*ClientParts)(nil),            // 56: millrace.v1.ClientParts
+	(*UFSMount)(nil),               // 57: millrace.v1.UFSMount
+	(*Mounts)(nil),                 // 58: millrace.v1.Mounts
+	(*UFSTrouble)(nil),             // 59: millrace.v1.UFSTrouble
+	(*WorkerInfo)(nil),             // 60: millrace.v1.WorkerInfo
+	(*Counters)(nil),               // 61: millrace.v1.Counters
+	(*RuleStatus)(nil),             // 62: millrace.v1.RuleStatus
+	(*MemberSecurity)(nil),         // 63: millrace.v1.MemberSecurity
+	(*NativeHealth)(nil),           // 64: millrace.v1.NativeHealth
+	(*Placement)(nil),              // 65: millrace.v1.Placement
+	(*Build)(nil),                  // 66: millrace.v1.Build
+	(*WorkerAddresses)(nil),        // 67: millrace.v1.WorkerAddresses
+	(*Rules)(nil),                  // 68: millrace.v1.Rules
+	(*Tier)(nil),                   // 69: millrace.v1.Tier
+	(*WorkerWrites)(nil),           // 70: millrace.v1.WorkerWrites
 }
 var file_master_proto_depIdxs = []int32{
-	54, // 0: millrace.v1.StatReply.entry:type_name -> millrace.v1.Entry
-	55, // 1: millrace.v1.StatReply.parts:type_name -> millrace.v1.ClientParts
+	55, // 0: millrace.v1.StatReply.entry:type_name -> millrace.v1.Entry
+	56, // 1: millrace.v1.StatReply.parts:type_name -> millrace.v1.ClientParts
 	7,  // 2: millrace.v1.ListRequest.part:type_name -> millrace.v1.ListPart
-	54, // 3: millrace.v1.ListReply.entries:type_name -> millrace.v1.Entry
+	55, // 3: millrace.v1.ListReply.entries:type_name -> millrace.v1.Entry
 	9,  // 4: millrace.v1.ListReply.left_out:type_name -> millrace.v1.LeftOut
-	54, // 5: millrace.v1.LocateReply.entry:type_name -> millrace.v1.Entry
+	55, // 5: millrace.v1.LocateReply.entry:type_name -> millrace.v1.Entry
 	11, // 6: millrace.v1.LocateReply.blocks:type_name -> millrace.v1.BlockLocation
 	9,  // 7: millrace.v1.UsageReply.left_out:type_name -> millrace.v1.LeftOut
 	50, // 8: millrace.v1.AddUFSRequest.options:type_name -> millrace.v1.AddUFSRequest.OptionsEntry
-	56, // 9: millrace.v1.AddUFSReply.mount:type_name -> millrace.v1.UFSMount
-	57, // 10: millrace.v1.ListUFSReply.mounts:type_name -> millrace.v1.Mounts
+	57, // 9: millrace.v1.AddUFSReply.mount:type_name -> millrace.v1.UFSMount
+	58, // 10: millrace.v1.ListUFSReply.mounts:type_name -> millrace.v1.Mounts
 	51, // 11: millrace.v1.SetUFSRequest.options:type_name -> millrace.v1.SetUFSRequest.OptionsEntry
-	56, // 12: millrace.v1.SetUFSReply.mount:type_name -> millrace.v1.UFSMount
-	58, // 13: millrace.v1.CheckUFSReply.troubles:type_name -> millrace.v1.UFSTrouble
+	57, // 12: millrace.v1.SetUFSReply.mount:type_name -> millrace.v1.UFSMount
+	59, // 13: millrace.v1.CheckUFSReply.troubles:type_name -> millrace.v1.UFSTrouble
 	28, // 14: millrace.v1.StatusReply.masters:type_name -> millrace.v1.MasterInfo
-	59, // 15: millrace.v1.StatusReply.workers:type_name -> millrace.v1.WorkerInfo
-	57, // 16: millrace.v1.StatusReply.mounts:type_name -> millrace.v1.Mounts
-	60, // 17: millrace.v1.StatusReply.counters:type_name -> millrace.v1.Counters
+	60, // 15: millrace.v1.StatusReply.workers:type_name -> millrace.v1.WorkerInfo
+	58, // 16: millrace.v1.StatusReply.mounts:type_name -> millrace.v1.Mounts
+	61, // 17: millrace.v1.StatusReply.counters:type_name -> millrace.v1.Counters
 	30, // 18: millrace.v1.StatusReply.builds:type_name -> millrace.v1.BuildCount
 	31, // 19: millrace.v1.StatusReply.features:type_name -> millrace.v1.UsedFeature
 	32, // 20: millrace.v1.StatusReply.left_out:type_name -> millrace.v1.MountLeftOut
-	58, // 21: millrace.v1.StatusReply.ufs_troubles:type_name -> millrace.v1.UFSTrouble
+	59, // 21: millrace.v1.StatusReply.ufs_troubles:type_name -> millrace.v1.UFSTrouble
 	38, // 22: millrace.v1.StatusReply.gateways:type_name -> millrace.v1.Gateway
-	61, // 23: millrace.v1.StatusReply.rules:type_name -> millrace.v1.RuleStatus
-	62, // 24: millrace.v1.StatusReply.security:type_name -> millrace.v1.MemberSecurity
+	62, // 23: millrace.v1.StatusReply.rules:type_name -> millrace.v1.RuleStatus
+	63, // 24: millrace.v1.StatusReply.security:type_name -> millrace.v1.MemberSecurity
 	52, // 25: millrace.v1.StatusReply.worker_counters:type_name -> millrace.v1.StatusReply.WorkerCountersEntry
 	53, // 26: millrace.v1.StatusReply.damaged_masters:type_name -> millrace.v1.StatusReply.DamagedMastersEntry
-	63, // 27: millrace.v1.StatusReply.native:type_name -> millrace.v1.NativeHealth
-	9,  // 28: millrace.v1.MountLeftOut.names:type_name -> millrace.v1.LeftOut
-	64, // 29: millrace.v1.Membership.placement:type_name -> millrace.v1.Placement
-	59, // 30: millrace.v1.Membership.workers:type_name -> millrace.v1.WorkerInfo
-	35, // 31: millrace.v1.Membership.hot:type_name -> millrace.v1.HotBlock
-	60, // 32: millrace.v1.ReportClientRequest.counters:type_name -> millrace.v1.Counters
-	65, // 33: millrace.v1.ReportClientRequest.build:type_name -> millrace.v1.Build
-	38, // 34: millrace.v1.ReportClientRequest.gateway:type_name -> millrace.v1.Gateway
-	37, // 35: millrace.v1.ReportClientRequest.mount:type_name -> millrace.v1.MountPlace
-	66, // 36: millrace.v1.RegisterRequest.addresses:type_name -> millrace.v1.WorkerAddresses
-	65, // 37: millrace.v1.RegisterRequest.build:type_name -> millrace.v1.Build
-	64, // 38: millrace.v1.RegisterReply.placement:type_name -> millrace.v1.Placement
-	57, // 39: millrace.v1.RegisterReply.mounts:type_name -> millrace.v1.Mounts
-	67, // 40: millrace.v1.RegisterReply.rules:type_name -> millrace.v1.Rules
-	66, // 41: millrace.v1.HeartbeatRequest.addresses:type_name -> millrace.v1.WorkerAddresses
-	68, // 42: millrace.v1.HeartbeatRequest.tiers:type_name -> millrace.v1.Tier
-	60, // 43: millrace.v1.HeartbeatRequest.counters:type_name -> millrace.v1.Counters
-	45, // 44: millrace.v1.HeartbeatRequest.hottest:type_name -> millrace.v1.BlockHeat
-	65, // 45: millrace.v1.HeartbeatRequest.build:type_name -> millrace.v1.Build
-	58, // 46: millrace.v1.HeartbeatRequest.ufs_troubles:type_name -> millrace.v1.UFSTrouble
-	62, // 47: millrace.v1.HeartbeatRequest.security:type_name -> millrace.v1.MemberSecurity
-	69, // 48: millrace.v1.HeartbeatRequest.writes:type_name -> millrace.v1.WorkerWrites
-	43, // 49: millrace.v1.HeartbeatRequest.seen:type_name -> millrace.v1.HistoryMark
-	43, // 50: millrace.v1.WorkerRun.seen:type_name -> millrace.v1.HistoryMark
-	57, // 51: millrace.v1.HeartbeatReply.mounts:type_name -> millrace.v1.Mounts
-	64, // 52: millrace.v1.HeartbeatReply.placement:type_name -> millrace.v1.Placement
-	47, // 53: millrace.v1.HeartbeatReply.masters:type_name -> millrace.v1.MasterAddress
-	43, // 54: millrace.v1.HeartbeatReply.mark:type_name -> millrace.v1.HistoryMark
-	67, // 55: millrace.v1.HeartbeatReply.rules:type_name -> millrace.v1.Rules
-	60, // 56: millrace.v1.StatusReply.WorkerCountersEntry.value:type_name -> millrace.v1.Counters
-	4,  // 57: millrace.v1.NamespaceService.Stat:input_type -> millrace.v1.StatRequest
-	6,  // 58: millrace.v1.NamespaceService.List:input_type -> millrace.v1.ListRequest
-	10, // 59: millrace.v1.NamespaceService.Locate:input_type -> millrace.v1.LocateRequest
-	13, // 60: millrace.v1.NamespaceService.Usage:input_type -> millrace.v1.UsageRequest
-	15, // 61: millrace.v1.NamespaceService.Free:input_type -> millrace.v1.FreeRequest
-	2,  // 62: millrace.v1.NamespaceService.Expire:input_type -> millrace.v1.ExpireRequest
-	0,  // 63: millrace.v1.NamespaceService.AuthorizeTicket:input_type -> millrace.v1.AuthorizeTicketRequest
-	17, // 64: millrace.v1.UFSService.AddUFS:input_type -> millrace.v1.AddUFSRequest
-	19, // 65: millrace.v1.UFSService.ListUFS:input_type -> millrace.v1.ListUFSRequest
-	21, // 66: millrace.v1.UFSService.RemoveUFS:input_type -> millrace.v1.RemoveUFSRequest
-	23, // 67: millrace.v1.UFSService.SetUFS:input_type -> millrace.v1.SetUFSRequest
-	27, // 68: millrace.v1.ClusterService.Status:input_type -> millrace.v1.StatusRequest
-	33, // 69: millrace.v1.ClusterService.Watch:input_type -> millrace.v1.WatchRequest
-	25, // 70: millrace.v1.ClusterService.CheckUFS:input_type -> millrace.v1.CheckUFSRequest
-	36, // 71: millrace.v1.ClusterService.ReportClient:input_type -> millrace.v1.ReportClientRequest
-	40, // 72: millrace.v1.WorkerRegistryService.Register:input_type -> millrace.v1.RegisterRequest
-	42, // 73: millrace.v1.WorkerRegistryService.Heartbeat:input_type -> millrace.v1.HeartbeatRequest
-	48, // 74: millrace.v1.WorkerRegistryService.ReportBlocks:input_type -> millrace.v1.ReportBlocksRequest
-	5,  // 75: millrace.v1.NamespaceService.Stat:output_type -> millrace.v1.StatReply
-	8,  // 76: millrace.v1.NamespaceService.List:output_type -> millrace.v1.ListReply
-	12, // 77: millrace.v1.NamespaceService.Locate:output_type -> millrace.v1.LocateReply
-	14, // 78: millrace.v1.NamespaceService.Usage:output_type -> millrace.v1.UsageReply
-	16, // 79: millrace.v1.NamespaceService.Free:output_type -> millrace.v1.FreeReply
-	3,  // 80: millrace.v1.NamespaceService.Expire:output_type -> millrace.v1.ExpireReply
-	1,  // 81: millrace.v1.NamespaceService.AuthorizeTicket:output_type -> millrace.v1.AuthorizeTicketReply
-	18, // 82: millrace.v1.UFSService.AddUFS:output_type -> millrace.v1.AddUFSReply
-	20, // 83: millrace.v1.UFSService.ListUFS:output_type -> millrace.v1.ListUFSReply
-	22, // 84: millrace.v1.UFSService.RemoveUFS:output_type -> millrace.v1.RemoveUFSReply
-	24, // 85: millrace.v1.UFSService.SetUFS:output_type -> millrace.v1.SetUFSReply
-	29, // 86: millrace.v1.ClusterService.Status:output_type -> millrace.v1.StatusReply
-	34, // 87: millrace.v1.ClusterService.Watch:output_type -> millrace.v1.Membership
-	26, // 88: millrace.v1.ClusterService.CheckUFS:output_type -> millrace.v1.CheckUFSReply
-	39, // 89: millrace.v1.ClusterService.ReportClient:output_type -> millrace.v1.ReportClientReply
-	41, // 90: millrace.v1.WorkerRegistryService.Register:output_type -> millrace.v1.RegisterReply
-	46, // 91: millrace.v1.WorkerRegistryService.Heartbeat:output_type -> millrace.v1.HeartbeatReply
-	49, // 92: millrace.v1.WorkerRegistryService.ReportBlocks:output_type -> millrace.v1.ReportBlocksReply
-	75, // [75:93] is the sub-list for method output_type
-	57, // [57:75] is the sub-list for method input_type
-	57, // [57:57] is the sub-list for extension type_name
-	57, // [57:57] is the sub-list for extension extendee
-	0,  // [0:57] is the sub-list for field type_name
+	54, // 27: millrace.v1.StatusReply.master_disks:type_name -> millrace.v1.StatusReply.MasterDisksEntry
+	64, // 28: millrace.v1.StatusReply.native:type_name -> millrace.v1.NativeHealth
+	9,  // 29: millrace.v1.MountLeftOut.names:type_name -> millrace.v1.LeftOut
+	65, // 30: millrace.v1.Membership.placement:type_name -> millrace.v1.Placement
+	60, // 31: millrace.v1.Membership.workers:type_name -> millrace.v1.WorkerInfo
+	35, // 32: millrace.v1.Membership.hot:type_name -> millrace.v1.HotBlock
+	61, // 33: millrace.v1.ReportClientRequest.counters:type_name -> millrace.v1.Counters
+	66, // 34: millrace.v1.ReportClientRequest.build:type_name -> millrace.v1.Build
+	38, // 35: millrace.v1.ReportClientRequest.gateway:type_name -> millrace.v1.Gateway
+	37, // 36: millrace.v1.ReportClientRequest.mount:type_name -> millrace.v1.MountPlace
+	67, // 37: millrace.v1.RegisterRequest.addresses:type_name -> millrace.v1.WorkerAddresses
+	66, // 38: millrace.v1.RegisterRequest.build:type_name -> millrace.v1.Build
+	65, // 39: millrace.v1.RegisterReply.placement:type_name -> millrace.v1.Placement
+	58, // 40: millrace.v1.RegisterReply.mounts:type_name -> millrace.v1.Mounts
+	68, // 41: millrace.v1.RegisterReply.rules:type_name -> millrace.v1.Rules
+	67, // 42: millrace.v1.HeartbeatRequest.addresses:type_name -> millrace.v1.WorkerAddresses
+	69, // 43: millrace.v1.HeartbeatRequest.tiers:type_name -> millrace.v1.Tier
+	61, // 44: millrace.v1.HeartbeatRequest.counters:type_name -> millrace.v1.Counters
+	45, // 45: millrace.v1.HeartbeatRequest.hottest:type_name -> millrace.v1.BlockHeat
+	66, // 46: millrace.v1.HeartbeatRequest.build:type_name -> millrace.v1.Build
+	59, // 47: millrace.v1.HeartbeatRequest.ufs_troubles:type_name -> millrace.v1.UFSTrouble
+	63, // 48: millrace.v1.HeartbeatRequest.security:type_name -> millrace.v1.MemberSecurity
+	70, // 49: millrace.v1.HeartbeatRequest.writes:type_name -> millrace.v1.WorkerWrites
+	43, // 50: millrace.v1.HeartbeatRequest.seen:type_name -> millrace.v1.HistoryMark
+	43, // 51: millrace.v1.WorkerRun.seen:type_name -> millrace.v1.HistoryMark
+	58, // 52: millrace.v1.HeartbeatReply.mounts:type_name -> millrace.v1.Mounts
+	65, // 53: millrace.v1.HeartbeatReply.placement:type_name -> millrace.v1.Placement
+	47, // 54: millrace.v1.HeartbeatReply.masters:type_name -> millrace.v1.MasterAddress
+	43, // 55: millrace.v1.HeartbeatReply.mark:type_name -> millrace.v1.HistoryMark
+	68, // 56: millrace.v1.HeartbeatReply.rules:type_name -> millrace.v1.Rules
+	61, // 57: millrace.v1.StatusReply.WorkerCountersEntry.value:type_name -> millrace.v1.Counters
+	4,  // 58: millrace.v1.NamespaceService.Stat:input_type -> millrace.v1.StatRequest
+	6,  // 59: millrace.v1.NamespaceService.List:input_type -> millrace.v1.ListRequest
+	10, // 60: millrace.v1.NamespaceService.Locate:input_type -> millrace.v1.LocateRequest
+	13, // 61: millrace.v1.NamespaceService.Usage:input_type -> millrace.v1.UsageRequest
+	15, // 62: millrace.v1.NamespaceService.Free:input_type -> millrace.v1.FreeRequest
+	2,  // 63: millrace.v1.NamespaceService.Expire:input_type -> millrace.v1.ExpireRequest
+	0,  // 64: millrace.v1.NamespaceService.AuthorizeTicket:input_type -> millrace.v1.AuthorizeTicketRequest
+	17, // 65: millrace.v1.UFSService.AddUFS:input_type -> millrace.v1.AddUFSRequest
+	19, // 66: millrace.v1.UFSService.ListUFS:input_type -> millrace.v1.ListUFSRequest
+	21, // 67: millrace.v1.UFSService.RemoveUFS:input_type -> millrace.v1.RemoveUFSRequest
+	23, // 68: millrace.v1.UFSService.SetUFS:input_type -> millrace.v1.SetUFSRequest
+	27, // 69: millrace.v1.ClusterService.Status:input_type -> millrace.v1.StatusRequest
+	33, // 70: millrace.v1.ClusterService.Watch:input_type -> millrace.v1.WatchRequest
+	25, // 71: millrace.v1.ClusterService.CheckUFS:input_type -> millrace.v1.CheckUFSRequest
+	36, // 72: millrace.v1.ClusterService.ReportClient:input_type -> millrace.v1.ReportClientRequest
+	40, // 73: millrace.v1.WorkerRegistryService.Register:input_type -> millrace.v1.RegisterRequest
+	42, // 74: millrace.v1.WorkerRegistryService.Heartbeat:input_type -> millrace.v1.HeartbeatRequest
+	48, // 75: millrace.v1.WorkerRegistryService.ReportBlocks:input_type -> millrace.v1.ReportBlocksRequest
+	5,  // 76: millrace.v1.NamespaceService.Stat:output_type -> millrace.v1.StatReply
+	8,  // 77: millrace.v1.NamespaceService.List:output_type -> millrace.v1.ListReply
+	12, // 78: millrace.v1.NamespaceService.Locate:output_type -> millrace.v1.LocateReply
+	14, // 79: millrace.v1.NamespaceService.Usage:output_type -> millrace.v1.UsageReply
+	16, // 80: millrace.v1.NamespaceService.Free:output_type -> millrace.v1.FreeReply
+	3,  // 81: millrace.v1.NamespaceService.Expire:output_type -> millrace.v1.ExpireReply
+	1,  // 82: millrace.v1.NamespaceService.AuthorizeTicket:output_type -> millrace.v1.AuthorizeTicketReply
+	18, // 83: millrace.v1.UFSService.AddUFS:output_type -> millrace.v1.AddUFSReply
+	20, // 84: millrace.v1.UFSService.ListUFS:output_type -> millrace.v1.ListUFSReply
+	22, // 85: millrace.v1.UFSService.RemoveUFS:output_type -> millrace.v1.RemoveUFSReply
+	24, // 86: millrace.v1.UFSService.SetUFS:output_type -> millrace.v1.SetUFSReply
+	29, // 87: millrace.v1.ClusterService.Status:output_type -> millrace.v1.StatusReply
+	34, // 88: millrace.v1.ClusterService.Watch:output_type -> millrace.v1.Membership
+	26, // 89: millrace.v1.ClusterService.CheckUFS:output_type -> millrace.v1.CheckUFSReply
+	39, // 90: millrace.v1.ClusterService.ReportClient:output_type -> millrace.v1.ReportClientReply
+	41, // 91: millrace.v1.WorkerRegistryService.Register:output_type -> millrace.v1.RegisterReply
+	46, // 92: millrace.v1.WorkerRegistryService.Heartbeat:output_type -> millrace.v1.HeartbeatReply
+	49, // 93: millrace.v1.WorkerRegistryService.ReportBlocks:output_type -> millrace.v1.ReportBlocksReply
+	76, // [76:94] is the sub-list for method output_type
+	58, // [58:76] is the sub-list for method input_type
+	58, // [58:58] is the sub-list for extension type_name
+	58, // [58:58] is the sub-list for extension extendee
+	0,  // [0:58] is the sub-list for field type_name
 }
 
 func init() { file_master_proto_init() }
@@ -3996,7 +4010,7 @@ func file_master_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_master_proto_rawDesc), len(file_master_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   54,
+			NumMessages:   55,
 			NumExtensions: 0,
 			NumServices:   4,
 		},

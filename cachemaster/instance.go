@@ -26,12 +26,14 @@ type instance struct {
 	deps    Deps
 	log     *slog.Logger
 	journal *damage.Journal
+	callers *fairshare.SharedListener // over deps.GRPC
 	parts
 }
 
 func (m *Master) newInstance() (_ *instance, err error) {
 	next := &instance{cfg: m.cfg, deps: m.deps, log: m.log, journal: m.journal}
 	next.deps.GRPC, next.deps.Raft, next.clock = m.grpc.lend(), m.raft.lend(), m.clock
+	next.callers = fairshare.Listener(next.deps.GRPC, rpc.MaxConnections)
 	if next.store, err = fsm.Open(filepath.Join(m.deps.DataDir, stateFile), next.stateChanged); err != nil {
 		return nil, err
 	}
@@ -52,7 +54,7 @@ func (m *instance) run(ctx context.Context, ending func(error)) (err error) {
 	ended := make(chan error, 3)
 	var wg sync.WaitGroup
 	wg.Go(func() {
-		if err := server.Serve(fairshare.Listener(m.deps.GRPC, rpc.MaxConnections)); err != nil {
+		if err := server.Serve(m.callers); err != nil {
 			ended <- fmt.Errorf("serve gRPC: %w", err)
 		}
 	})

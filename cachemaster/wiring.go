@@ -90,6 +90,7 @@ func (m *instance) wireCluster() {
 		Dir: deps.DataDir, Listener: deps.Raft, Security: deps.Security, Log: m.log, FSM: m.store, FSMFiles: []string{stateFile},
 		Applied:   func() uint64 { return m.store.State().Index },
 		AddressOf: func(id string) string { return m.store.State().Masters[id].GRPC },
+		OnSuspend: m.callers.CloseConns, // calls that wait for the disk are repeated at another master
 	})
 	address := cfg.AdvertiseGRPC
 	if address == "" {
@@ -217,6 +218,6 @@ func (m *instance) serverDeps() rpc.Deps {
 func (m *instance) metricSources() metrics.Sources {
 	return metrics.Sources{
 		State: m.store.State, Leading: m.raft.Leading, Members: m.members, Blocks: m.blocks, Namespace: m.ns, Watch: m.watch, Counters: m.counters,
-		Native: m.native.Health, OldImage: m.history.Evidence, Damage: m.journal.Last,
+		Native: m.native.Health, OldImage: m.history.Evidence, Damage: m.journal.Last, Dir: m.deps.DataDir, DiskFault: m.node.DiskFault,
 	}
 }

@@ -2,6 +2,7 @@ package cacheworker
 
 import (
 	"iter"
+	"strings"
 
 	"millrace/api"
 	"millrace/internal/feature"
@@ -40,6 +41,9 @@ func (w member) HeartbeatRequest() *api.HeartbeatRequest {
 		Hottest: w.heat.hottest(), Build: w.build(), UfsTroubles: w.ufsErrors(), RulesVersion: w.rules.version(),
 		Security: ownSecurity(w.deps.Security),
 		Writes:   &api.WorkerWrites{Accepting: w.owners.Share() > 0, Drafts: int64(w.writes.Drafts() + w.native.Drafts())},
+	}
+	if err := w.durable.Fault(); err != nil {
+		in.Writes.DiskFault = strings.ToValidUTF8(err.Error(), "?")
 	}
 	for _, d := range w.tier.Status() {
 		in.Tiers = append(in.Tiers, &api.Tier{

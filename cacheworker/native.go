@@ -27,6 +27,10 @@ func isNative(m *api.UFSMount) bool { return m.GetUri() == ufs.NativeURI }
 
 func hasTree(m *api.UFSMount) bool { return isNative(m) || m.GetWriteBack() }
 
+func (w *Worker) keepsFiles() bool {
+	return slices.ContainsFunc(w.mounts.Current().GetMounts(), hasTree)
+}
+
 func (w *Worker) cacheDirs() (dirs []string) {
 	for _, d := range w.tier.Status() {
 		dirs = append(dirs, d.Dir)
@@ -38,7 +42,7 @@ func (w *Worker) newNative() *native.Service {
 	return native.New(native.Config{CallLeader: w.masters.CallLeader, Peers: w.deps.Security.To(security.Worker), Replicas: replica.Config{
 		Worker: string(w.ID()), Domain: cmp.Or(w.cfg.FailureDomain, w.deps.BootID), Stall: w.cfg.UploadStall.Std(), Log: w.log,
 		Store: segment.NewStore(vfs.OS(), w.durable.Folder()), CheckDisk: w.durable.Check, CheckMounted: w.durable.CheckMounted,
-		Bound: func() bool { return slices.ContainsFunc(w.mounts.Current().GetMounts(), hasTree) },
+		DiskFault: w.durable.Fault, Bound: w.keepsFiles,
 	}, UnderStore: w.mounts.Store, ReadCached: w.readCached, Sender: w.sender})
 }
 
@@ -117,6 +121,9 @@ func (w *Worker) writeToTree(ctx context.Context, rights access.Rights, to write
 
 // SegmentSpace implements api.WorkerServiceServer.
 func (s rpc) SegmentSpace(context.Context, *api.SegmentSpaceRequest) (*api.SegmentSpaceReply, error) {
+	if err := s.w.durable.Fault(); err != nil {
+		return nil, err
+	}
 	device, err := s.w.durable.Device()
 	if err := cmp.Or(s.w.durable.Check(), err); err != nil {
 		return nil, err

@@ -177,7 +177,7 @@ func New(cfg Config, deps Deps, log *slog.Logger, reg prometheus.Registerer) (*W
 		return nil, err
 	}
 	w.durable = durabledir.Open(durabledir.Config{
-		Path: cfg.DurableDir, DataDir: deps.DataDir, Worker: string(w.ID()), CacheDirs: w.cacheDirs(), Log: log,
+		Path: cfg.DurableDir, DataDir: deps.DataDir, Worker: string(w.ID()), CacheDirs: w.cacheDirs(), Needed: w.keepsFiles, Log: log,
 	})
 	w.native = w.newNative()
 	w.uploads = upload.New(upload.Config{Worker: string(w.ID()), Open: w.uploadTarget, Tree: w.native, Sender: w.sender})
@@ -337,6 +337,7 @@ func (w *Worker) Run(ctx context.Context) error {
 	var writing sync.WaitGroup
 	writing.Go(func() { w.writes.Run(gctx) })
 	writing.Go(func() { w.written.run(gctx) })
+	writing.Go(func() { w.durable.Run(gctx) })
 	writing.Go(func() { w.native.Run(gctx) })
 	writing.Go(func() { w.uploads.Run(gctx) })
 	w.isServing.Store(true)

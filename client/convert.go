@@ -125,7 +125,7 @@ func statusOf(r *api.StatusReply) *Status {
 		Security:  securityOf(r.GetSecurity()),
 		ClusterID: r.GetClusterId(), Leader: r.GetLeader(), Serving: r.GetServing(), OldImage: r.GetOldImage(), DamagedMasters: r.GetDamagedMasters(),
 		Masters: make([]MasterStatus, 0, len(r.GetMasters())), Workers: make([]WorkerStatus, 0, len(r.GetWorkers())),
-		UFS: mountsOf(r.GetMounts()), Counters: countersOf(r.GetCounters()),
+		UFS: mountsOf(r.GetMounts()), Counters: countersOf(r.GetCounters()), MasterDisks: r.GetMasterDisks(),
 		Builds: make([]BuildCount, 0, len(r.GetBuilds())), Features: make([]UsedFeature, 0, len(r.GetFeatures())),
 		LeftOut: make([]MountLeftOut, 0, len(r.GetLeftOut())), UFSTroubles: troublesOf(r.GetUfsTroubles()),
 		Gateways: make([]GatewayStatus, 0, len(r.GetGateways())), Rules: rulesOf(r.GetRules()),

@@ -299,6 +299,8 @@ type Status struct {
 	OldImage string `json:"old_image,omitempty"`
 	// DamagedMasters says, by ID, what is wrong with the masters that are being rebuilt from the others.
 	DamagedMasters map[string]string `json:"damaged_masters,omitempty"`
+	// MasterDisks says, by ID, which masters have a disk that hangs, fails or is nearly full.
+	MasterDisks map[string]string `json:"master_disks,omitempty"`
 	// WorkerCounters has each worker's part of Counters, by its ID. It is nil if an older
 	// master answered.
 	WorkerCounters map[string]Counters `json:"-"`

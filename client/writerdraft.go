@@ -33,7 +33,7 @@ const (
 	watchEvery = 500 * time.Millisecond
 )
 
-var errLeft error = errs.Errorf(errs.Unavailable, "the worker drains, or the masters do not hear of it")
+var errLeft error = errs.Errorf(errs.Unavailable, "the worker drains, its disk is out of service, or the masters do not hear of it")
 
 // draft is what a Writer has on one worker between two commits.
 type draft struct {

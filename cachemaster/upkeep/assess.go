@@ -16,7 +16,7 @@ type needs struct {
 	readable int // good copies on workers that are up
 	// domains are those of the good copies that will stay: a new copy goes to another one.
 	domains []string
-	// source says that a worker that is up has something to copy from.
+	// source says that a worker that answers has something to copy from.
 	source bool
 	// surplus may be dropped as long as as many good replicas remain as are staying.
 	staying, surplus []*api.TreeReplica
@@ -36,7 +36,7 @@ func (v *view) assess(id uint64, s *api.TreeSegment) needs {
 	var up, away []*api.TreeReplica
 	for _, r := range s.GetReplicas() {
 		m := v.members[r.GetWorker()]
-		n.source = n.source || m.Up && r.GetLength() > 0 && !writing
+		n.source = n.source || m.mayRead() && r.GetLength() > 0 && !writing
 		switch {
 		case !v.good(id, s, r):
 		case m.Up:

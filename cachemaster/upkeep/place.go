@@ -61,11 +61,11 @@ func (v *view) noQuorum(copies int, own string) error {
 	lacks := fmt.Sprintf("with copies=%d a write needs a worker in a second failure domain", copies)
 	for _, w := range v.Workers {
 		switch m := v.members[w.ID]; {
-		case m.Domain == own || !m.Up || m.Draining:
+		case m.Domain == own || !m.mayRead() || m.Draining:
 		case m.fit():
 			return errs.E(errs.NoSpace, "", "", fmt.Errorf("%s, and the disks of those are full", lacks)).WithHint("remove files, or add a worker")
 		default:
-			return errs.E(errs.Busy, "", "", fmt.Errorf("%s, and worker %s says: %s", lacks, m.ID, m.disk.GetUnfit()))
+			return errs.E(errs.Busy, "", "", fmt.Errorf("%s, and worker %s says: %s", lacks, m.ID, m.unfit()))
 		}
 	}
 	return errs.E(errs.Busy, "", "", fmt.Errorf("%s, and none is up", lacks)).WithHint("start one, or lower copies with `millrace ufs set`")

@@ -36,7 +36,7 @@ func (v *view) assessShards(id uint64, s *api.TreeSegment) needs {
 	var upDomains []string
 	for _, r := range s.GetReplicas() {
 		m := v.members[r.GetWorker()]
-		if m.Up && r.GetLength() > 0 {
+		if m.mayRead() && r.GetLength() > 0 {
 			sources = appendNew(sources, r.GetShard())
 		}
 		switch {

@@ -11,7 +11,7 @@ const (
 	Good    = "good"
 	Behind  = "behind" // it lacks the end of its segment
 	Damaged = "damaged"
-	Silent  = "silent" // its worker is, whatever else is known of it
+	Silent  = "silent" // its worker or its disk is, whatever else is known of it
 )
 
 // Standing is how a segment is kept.

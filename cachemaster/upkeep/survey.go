@@ -163,7 +163,7 @@ func newFindings(v *view) *findings {
 	}
 	for id, m := range v.members {
 		f.workers[id] = &api.WorkerReplicas{
-			Worker: id, Domain: m.Domain, FreeBytes: m.disk.GetFreeBytes(), Unfit: m.disk.GetUnfit(), Full: m.full(), Draining: m.Draining,
+			Worker: id, Domain: m.Domain, FreeBytes: m.disk.GetFreeBytes(), Unfit: m.unfit(), Full: m.full(), Draining: m.Draining,
 		}
 	}
 	return f

@@ -1,6 +1,7 @@
 package upkeep
 
 import (
+	"cmp"
 	"fmt"
 	"hash/fnv"
 	"slices"
@@ -30,10 +31,15 @@ type Worker struct {
 	ID      string
 	Address string // gRPC
 	Domain  string // workers with the same one may be lost together
-	// Up says that its heartbeats arrive, Left that the last one announced its stop, and Unheard
-	// that none has come since this master started.
+	// Up says that its heartbeats arrive and its disk works, Left that the last one announced its stop,
+	// and Unheard that none has come since this master started.
 	Up, Left, Unheard, Draining bool
+	// DiskFault is why a worker whose heartbeats arrive is not Up.
+	DiskFault string
 }
+
+// mayRead reports whether its replicas are worth a try. A disk that takes no writes may still be read.
+func (w Worker) mayRead() bool { return w.Up || w.DiskFault != "" }
 
 // Volume is a native under-store.
 type Volume struct {
@@ -66,6 +72,9 @@ func (m member) expected() bool {
 
 // missed reports whether the worker has been away for longer than a segment with one copy waits.
 func (m member) missed() bool { return m.absent >= urgentTicks && !m.Unheard }
+
+// unfit returns what the worker has said against its disk.
+func (m member) unfit() string { return cmp.Or(m.disk.GetUnfit(), m.DiskFault) }
 
 // fit reports whether the worker takes new replicas, space apart.
 func (m member) fit() bool { return m.Up && !m.Draining && m.disk.GetUnfit() == "" }
@@ -143,7 +152,7 @@ func (v *view) place(r *api.TreeReplica) *api.ReplicaPlace {
 // sources is places without the workers that are silent.
 func (v *view) sources(id uint64, s *api.TreeSegment) *api.SegmentPlaces {
 	all := v.places(id, s)
-	all.Replicas = slices.DeleteFunc(all.GetReplicas(), func(r *api.ReplicaPlace) bool { return !v.members[r.GetWorker()].Up })
+	all.Replicas = slices.DeleteFunc(all.GetReplicas(), func(r *api.ReplicaPlace) bool { return !v.members[r.GetWorker()].mayRead() })
 	return all
 }
 

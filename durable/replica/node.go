@@ -64,6 +64,8 @@ type Config struct {
 	CheckDisk func() error
 	// CheckMounted fails while the disk of Store is away, and with it replicas that may come back. It may be nil.
 	CheckMounted func() error
+	// DiskFault says, without waiting, that the disk hangs or fails. It may be nil.
+	DiskFault func() error
 	// Bound reports whether the cluster has an under-store that is native or has write-back.
 	Bound func() bool
 	// Writing returns the volumes of which the worker has drafts. It may be nil.
@@ -98,6 +100,9 @@ type Node struct {
 // New makes a node, and starts nothing.
 func New(cfg Config) *Node {
 	n := &Node{Config: cfg, tasks: gopool.NewOwner(idleGoroutines), unreadable: make(map[uint64]bool), compacted: make(chan struct{}, 1)}
+	if n.DiskFault == nil {
+		n.DiskFault = func() error { return nil }
+	}
 	n.chunks.New = func() any { return new(chunkBuffer) }
 	n.holds.node, n.holds.pools, n.holds.open = n, make(map[purpose]*pool), make(map[*primary]bool)
 	n.buried, _ = lru.New[uint64, struct{}](maxBuried) // fails for a size below one only

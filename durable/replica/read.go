@@ -117,7 +117,7 @@ func (n *Node) ranked(of *api.SegmentPlaces, reach int64) []*api.ReplicaPlace {
 
 func (n *Node) rank(at *api.ReplicaPlace, reach int64) int {
 	switch {
-	case at.GetDoubtful() || at.GetLength() < reach:
+	case at.GetDoubtful() || at.GetLength() < reach || at.GetWorker() == n.Worker && n.DiskFault() != nil:
 		return rankDoubtful
 	case at.GetWorker() == n.Worker:
 		return rankOwn

@@ -199,6 +199,11 @@ func (s *Store) Remove(ids ...uint64) (gone []uint64, failed error) {
 	return gone, failed
 }
 
+// DiskError is the cause of an error of the disk itself, such as EIO.
+type DiskError string
+
+func (e DiskError) Error() string { return string(e) }
+
 // diskError classifies a failure of the disk. It is never errs.NotFound or errs.Permission,
 // which would be taken to be about a user's file.
 func diskError(op, name string, err error) error {
@@ -214,6 +219,6 @@ func diskError(op, name string, err error) error {
 	case errors.Is(err, fs.ErrNotExist), errors.Is(err, io.EOF):
 		return errs.E(errs.Corrupt, op, name, errors.New("it is missing or empty")).WithHint("is the disk of worker.durable_dir mounted?")
 	default:
-		return errs.E(errs.Unknown, op, name, errors.New(err.Error())).WithHint("check worker.durable_dir and its disk")
+		return errs.E(errs.Unknown, op, name, DiskError(err.Error())).WithHint("check worker.durable_dir and its disk")
 	}
 }

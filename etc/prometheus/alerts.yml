@@ -43,6 +43,14 @@ groups:
         annotations:
           summary: 'The master at {{ $labels.instance }} has found its files or its state damaged in the last day.'
           description: 'It repairs itself. Its log has the cause; check the disk and the memory of its host.'
+      - alert: MillraceMasterDiskFailed
+        expr: millrace_master_directory_up == 0
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: 'The disk of {{ $labels.dir }} on the master at {{ $labels.instance }} hangs, fails or is nearly full.'
+          description: 'A master with a good disk leads meanwhile, if there is one. "millrace status" gives the reason.'
       - alert: MillraceDuplicateWorker
         expr: max by (job, namespace) (millrace_master_duplicate_workers) > 0
         for: 1m
@@ -203,7 +211,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: 'The durable_dir of worker {{ $labels.worker }} is full or unusable.'
+          summary: 'The durable_dir of worker {{ $labels.worker }} is full or unusable, or its disk hangs.'
           description: 'It takes no replicas of native and write-back files. "millrace doctor" gives the reason.'
       - alert: MillraceDamagedReplicas
         expr: sum by (job, namespace) (increase(millrace_master_native_damaged_replicas_total[1h])) > 0

@@ -18,6 +18,9 @@ tests:
       # MillraceMasterDamaged
       - {series: 'millrace_master_damage_timestamp_seconds{job="millrace-healthy"}', values: 0+0x90}
       - {series: 'millrace_master_damage_timestamp_seconds{job="millrace-failing"}', values: 60+0x90}
+      # MillraceMasterDiskFailed
+      - {series: 'millrace_master_directory_up{job="millrace-healthy",dir="/d"}', values: 1+0x90}
+      - {series: 'millrace_master_directory_up{job="millrace-failing",dir="/d"}', values: 0+0x90}
       # MillraceMastersFromOldImage
       - {series: 'millrace_master_old_image{job="millrace-healthy"}', values: 0+0x90}
       - {series: 'millrace_master_old_image{job="millrace-failing"}', values: 1+0x90}
@@ -127,6 +130,7 @@ tests:
           - {labels: '{alertname="MillraceNotReady",job="millrace-failing"}', value: 1}
           - {labels: '{alertname="MillraceNoLeader",job="millrace-failing"}', value: 1}
           - {labels: '{alertname="MillraceMasterDamaged",job="millrace-failing"}', value: 1}
+          - {labels: '{alertname="MillraceMasterDiskFailed",job="millrace-failing"}', value: 1}
           - {labels: '{alertname="MillraceMastersFromOldImage",job="millrace-failing"}', value: 1}
           - {labels: '{alertname="MillraceDuplicateWorker",job="millrace-failing"}', value: 1}
           - {labels: '{alertname="MillraceNoLiveWorker",job="millrace-failing"}', value: 1}

@@ -81,7 +81,7 @@ func (c Cluster) Check(ctx context.Context) (Findings, *client.Status) {
 	e.checkWorkers(ctx, st.Workers)
 	e.checkRecovery(ctx, st)
 	leader := e.leaderStatus(ctx, st)
-	e.Findings = append(e.Findings, imageFaults(leader)...)
+	e.Findings = slices.Concat(e.Findings, imageFaults(leader), masterFaults(leader))
 	e.checkNative(leader)
 	e.reportLeftOut(leader.LeftOut)
 	if c.Probe {

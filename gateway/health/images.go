@@ -10,7 +10,7 @@ import (
 
 // Faults returns the problems and warnings that a status shows by itself.
 func Faults(st *client.Status) Findings {
-	return slices.Concat(imageFaults(st), damageFaults(st), NativeFaults(st))
+	return slices.Concat(imageFaults(st), masterFaults(st), NativeFaults(st))
 }
 
 // imageFaults names the members that run on copies of data directories.
@@ -29,8 +29,11 @@ func imageFaults(st *client.Status) (f Findings) {
 	return f
 }
 
-// damageFaults names the masters that are being rebuilt.
-func damageFaults(st *client.Status) (f Findings) {
+// masterFaults names the masters that have a bad disk, or are being rebuilt.
+func masterFaults(st *client.Status) (f Findings) {
+	for _, id := range slices.Sorted(maps.Keys(st.MasterDisks)) {
+		f.Warn("disk of master "+id, text.Printable(st.MasterDisks[id]), "free or repair the disk, or replace the master; meanwhile one with a good disk leads, if there is one")
+	}
 	for _, id := range slices.Sorted(maps.Keys(st.DamagedMasters)) {
 		f.Warn("state of master "+id, "it is being rebuilt from the others: "+text.Printable(st.DamagedMasters[id]),
 			"keep the other masters running, and check the disk and the memory of its host")

@@ -2,6 +2,7 @@ package fairshare
 
 import (
 	"net"
+	"sync"
 	"syscall"
 
 	"golang.org/x/sys/unix"
@@ -25,47 +26,63 @@ func Descriptors(limit int) *Slots {
 //
 // The connections are l's own, since TLS, the peer's uid and sendfile need the socket itself.
 // So nobody reports their Close: closed ones are looked for when a slot is needed.
-func Listener(l net.Listener, limit int) net.Listener {
-	return &listener{Listener: l, slots: Descriptors(limit), peers: map[syscall.Conn]string{}}
+func Listener(l net.Listener, limit int) *SharedListener {
+	return &SharedListener{Listener: l, slots: Descriptors(limit), peers: map[socket]string{}}
 }
 
-type listener struct {
+// SharedListener is the result of Listener.
+type SharedListener struct {
 	net.Listener
 
 	slots *Slots
-	peers map[syscall.Conn]string // of the connections that hold a slot
+	mu    sync.Mutex
+	peers map[socket]string // of the connections that hold a slot
+}
+
+type socket interface {
+	net.Conn
+	syscall.Conn
 }
 
 // Accept implements net.Listener.
-func (l *listener) Accept() (net.Conn, error) {
+func (l *SharedListener) Accept() (net.Conn, error) {
 	for {
 		nc, err := l.Listener.Accept()
-		socket, ok := nc.(syscall.Conn)
-		if err != nil || !ok {
+		if s, ok := nc.(socket); err != nil || !ok || l.admit(s) {
 			return nc, err
-		}
-		if peer := Peer(nc); l.acquire(peer) {
-			l.peers[socket] = peer
-			return nc, nil
 		}
 		_ = nc.Close() // nothing was read or sent
 	}
 }
 
-func (l *listener) acquire(peer string) bool {
-	if l.slots.TryAcquire(peer) {
-		return true
+func (l *SharedListener) admit(s socket) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	peer := Peer(s)
+	if !l.slots.TryAcquire(peer) {
+		if l.prune(); !l.slots.TryAcquire(peer) {
+			return false
+		}
 	}
-	l.prune()
-	return l.slots.TryAcquire(peer)
+	l.peers[s] = peer
+	return true
+}
+
+// CloseConns closes the connections that were accepted so far.
+func (l *SharedListener) CloseConns() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for s := range l.peers {
+		_ = s.Close() // it may be closed already
+	}
 }
 
 // prune releases the slots of the closed connections in a sample, which the map's order makes random.
-func (l *listener) prune() {
+func (l *SharedListener) prune() {
 	left := pruneSample
-	for socket, peer := range l.peers {
-		if raw, err := socket.SyscallConn(); err != nil || raw.Control(func(uintptr) {}) != nil {
-			delete(l.peers, socket)
+	for s, peer := range l.peers {
+		if raw, err := s.SyscallConn(); err != nil || raw.Control(func(uintptr) {}) != nil {
+			delete(l.peers, s)
 			l.slots.Release(peer)
 		}
 		if left--; left == 0 {

@@ -22,6 +22,8 @@
 //   - Their machines: the power of any one is cut, and of all at once; any
 //     master and any worker comes back with an empty disk; the disk of the leader
 //     and of any worker answers EIO, or ENOSPC, to reads and writes.
+//   - The disk of the leader hangs or is full, and another must lead within 15 s; that of a worker hangs
+//     or dies, and its copies must be made elsewhere (baddisks.go).
 //   - Images: all masters, or a worker, start from old copies of their directories; a clone of a
 //     worker starts; a worker starts without the disk of its segments (images.go).
 //   - A bit flips in a master's state or in its Raft log. No master may report any other damage.
@@ -42,7 +44,7 @@
 // One of each of the four groups, masters, workers, under-stores and disks, goes
 // wrong at a time, so that a majority of the masters and two workers are well, and
 // most of the time all but two processes. The power cut of all and old masters are the exceptions.
-// They, the other images, a lost disk and flipped bits of a replica and of a master happen once more at the end.
+// They, the other images, lost and bad disks, and flipped bits of a replica and of a master happen once more at the end.
 //
 // # What is checked
 //

@@ -9,6 +9,7 @@ import (
 
 	"millrace/bench/rig"
 	"millrace/client"
+	"millrace/internal/session"
 	"millrace/test/trial"
 )
 
@@ -75,6 +76,12 @@ func (w *world) checkShards(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, 3*settle)
 	defer cancel()
 	done, err := w.admin.Encode(ctx, native, nil)
+	// Files that were removed while open are freed up to a lease later. Shards that lose them
+	// during the call may be compacted into replicas, which it has not asked for.
+	for until := time.Now().Add(2 * session.Lease); err == nil && done.OtherBytes > 0 && time.Now().Before(until); {
+		w.log.Say("%d bytes have left their shards during the encode", done.OtherBytes)
+		done, err = w.admin.Encode(ctx, native, nil)
+	}
 	if err != nil || done.EncodedBytes == 0 || done.UnreadableBytes+done.OtherBytes > 0 {
 		return errors.Join(err, fmt.Errorf("encoding everything gives %+v", done))
 	}

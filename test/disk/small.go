@@ -3,6 +3,7 @@ package disk
 import (
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -37,6 +38,9 @@ func fill(dir string) (free func() error, err error) {
 	if errors.Is(err, unix.ENOSPC) {
 		return func() error { return nil }, nil // others have it all
 	}
+	if err == nil {
+		err = allocateMost(f)
+	}
 	for p := make([]byte, 64<<10); err == nil; {
 		_, err = f.Write(p)
 	}
@@ -56,3 +60,14 @@ func fill(dir string) (free func() error, err error) {
 
 // Close unmounts it, as soon as nobody uses it.
 func (s *Small) Close() error { return unix.Unmount(s.Dir, unix.MNT_DETACH) }
+
+// allocateMost takes most of the free space without writing it, and seeks behind that.
+func allocateMost(f *os.File) error {
+	const step = 16 << 20
+	var size int64
+	for unix.Fallocate(int(f.Fd()), 0, size, step) == nil {
+		size += step
+	}
+	_, err := f.Seek(size, io.SeekStart)
+	return err
+}

@@ -5,6 +5,8 @@
 // Invariants:
 //   - After a write to the log was lost, nothing more is written and Node.Failed is closed.
 //     The next start reads what is on the disk. A full disk is not such a failure.
+//   - While its disk hangs or fails, a node commits nothing. Unless it is the only voter, it knows no
+//     leader and has no connection to the others (disk.go).
 //   - The log is bounded by SnapshotEntries, TrailingEntries and two snapshots. Both
 //     numbers grow with a large state (snapshots.go).
 //   - Entries, term, vote, snapshots and the origin have checksums, which earlier releases ignore.

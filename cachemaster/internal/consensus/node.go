@@ -11,6 +11,7 @@ import (
 	"path/filepath"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -19,6 +20,7 @@ import (
 	"github.com/oklog/ulid/v2"
 
 	"millrace/cachemaster/internal/await"
+	"millrace/internal/diskprobe"
 	"millrace/internal/errs"
 	"millrace/internal/rpcerr"
 	"millrace/internal/security"
@@ -60,6 +62,8 @@ type Deps struct {
 	FSMFiles []string
 	// AddressOf returns where clients reach the node with an ID.
 	AddressOf func(id string) string
+	// OnSuspend is called when Suspended has become an error. It may be nil.
+	OnSuspend func()
 }
 
 // Node is one member of a Raft group. It is used in the order Open, Start, Close. Between
@@ -76,6 +80,11 @@ type Node struct {
 	conf  *raft.Config
 	raft  *raft.Raft // nil before Start
 
+	disk                *diskprobe.Monitor
+	suspended, lowSpace atomic.Bool
+	suspensions         chan struct{}
+	allocating          sync.Mutex // see diskFull
+
 	verifyMu sync.Mutex
 	next     *verification // not begun yet
 	verifier bool          // a goroutine runs
@@ -83,7 +92,11 @@ type Node struct {
 }
 
 // New returns a node that has not touched the disk yet.
-func New(cfg Config, deps Deps) *Node { return &Node{cfg: cfg, deps: deps} }
+func New(cfg Config, deps Deps) *Node {
+	n := &Node{cfg: cfg, deps: deps, suspensions: make(chan struct{}, 1)}
+	n.disk = n.newMonitor()
+	return n
+}
 
 // Identify gives the node its ID and its address, and leaves Raft's files alone. Close must be called.
 func (n *Node) Identify() (err error) {
@@ -184,11 +197,12 @@ func (n *Node) Start(voters []raft.Server) (err error) {
 // Address is where the other masters reach this one's Raft listener.
 func (n *Node) Address() string { return n.conns.Addr().String() }
 
-// Run detects a silent leader, paces snapshots and keeps disk space in reserve, until ctx ends.
+// Run detects a silent leader, paces snapshots, probes the disk and keeps space in reserve, until ctx ends.
 func (n *Node) Run(ctx context.Context, c await.Clock) {
 	var wg sync.WaitGroup
 	wg.Go(func() { n.detectSilence(ctx, c) })
 	wg.Go(func() { n.paceSnapshots(ctx, c) })
+	wg.Go(func() { n.disk.Run(ctx) })
 	n.reserveSpace(ctx, c)
 	wg.Wait()
 }
@@ -276,6 +290,9 @@ func masterID(configured, dir string) (string, error) {
 
 // Apply commits a command and returns the FSM's answer.
 func (n *Node) Apply(ctx context.Context, command []byte) (any, error) {
+	if err := n.disk.Err(); err != nil {
+		return nil, errs.E(errs.Unavailable, "commit on master", n.id, errors.New(err.Error()))
+	}
 	f := n.raft.Apply(command, n.cfg.ApplyTimeout)
 	done := make(chan error, 1)
 	n.wg.Go(func() { done <- f.Error() })
@@ -320,11 +337,11 @@ func (n *Node) uncommitted(err error, op string) error {
 
 // NotLeader returns the error that names the leader, if another is known.
 func (n *Node) NotLeader() error {
-	_, id := n.raft.LeaderWithID()
-	if id == "" || string(id) == n.id {
+	id := n.LeaderID()
+	if id == "" || id == n.id {
 		return &rpcerr.NotLeader{}
 	}
-	return &rpcerr.NotLeader{Leader: n.deps.AddressOf(string(id))}
+	return &rpcerr.NotLeader{Leader: n.deps.AddressOf(id)}
 }
 
 // verification is one round of asking a majority whether this master leads.
@@ -380,6 +397,9 @@ func (n *Node) runVerifications() {
 
 // LeaderID returns the ID of the leader, or "".
 func (n *Node) LeaderID() string {
+	if n.suspended.Load() {
+		return "" // the library may be stuck in a write
+	}
 	_, id := n.raft.LeaderWithID()
 	return string(id)
 }
@@ -403,7 +423,7 @@ func (n *Node) CatchUp() error {
 
 // HandOver gives the leadership to another voter, if there is one.
 func (n *Node) HandOver() {
-	if n.raft == nil || n.raft.State() != raft.Leader {
+	if n.raft == nil || n.LeaderID() != n.id {
 		return
 	}
 	if servers, _, err := n.Servers(); err != nil || len(servers) < 2 {
@@ -415,7 +435,7 @@ func (n *Node) HandOver() {
 }
 
 // Disconnect closes all connections to other nodes, and refuses new ones.
-func (n *Node) Disconnect() { n.conns.closeConns() }
+func (n *Node) Disconnect() { n.conns.disconnect() }
 
 // Close waits for pending requests, stops Raft, and closes the listener and the files. The
 // order matters: Raft never answers a request that is queued when it stops.

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"math"
 	"os"
 	"path/filepath"
 	"time"
@@ -25,26 +26,26 @@ const (
 	reservedShare = 1.0 / 64
 	// minFreeBytes is the free space below which a disk counts as full.
 	minFreeBytes = 1 << 20
+	// A disk is nearly full with less than one part in lowShare free, and less than lowBytes. A worker
+	// on the same disk leaves more.
+	lowShare = 50
+	lowBytes = 256 << 20
 	// spaceInterval is how often the disk is checked.
 	spaceInterval = 2 * time.Second
-	// handOverPause is the least time between two hand-overs for a full disk: all disks may be full.
-	handOverPause = 5 * time.Minute
 )
 
-// reserveSpace preallocates space in the master's files until ctx ends, and lets another
-// master lead while this one's disk is full.
+// reserveSpace preallocates space in the master's files until ctx ends, and notes whether
+// the disk is nearly full.
 func (n *Node) reserveSpace(ctx context.Context, c await.Clock) {
-	var handed time.Time
 	for {
 		for _, name := range append([]string{logFile}, n.deps.FSMFiles...) {
 			if err := preallocate(filepath.Join(n.deps.Dir, name)); err != nil {
 				n.deps.Log.LogAttrs(ctx, slog.LevelDebug, "reserve disk space for the master", slog.Any("error", err))
 			}
 		}
-		if n.LeaderID() == n.id && !n.Alone() && diskFull(n.deps.Dir) && c.Now().Sub(handed) > handOverPause {
-			handed = c.Now()
-			n.deps.Log.LogAttrs(ctx, slog.LevelWarn, "the disk is full: another master is to lead", slog.String("dir", n.deps.Dir))
-			n.HandOver()
+		available, size := n.space()
+		if low := available < max(min(size/lowShare, lowBytes), minFreeBytes); !n.lowSpace.Swap(low) && low {
+			n.deps.Log.LogAttrs(ctx, slog.LevelWarn, "the disk is nearly full", slog.String("dir", n.deps.Dir), slog.Int64("available", available))
 		}
 		if await.Sleep(ctx, c, spaceInterval) != nil {
 			return
@@ -70,23 +71,34 @@ func preallocate(name string) error {
 	return errors.Join(err, f.Close())
 }
 
-// diskFull reports whether this process can write next to nothing more to a file
-// system. Root may use the reserved blocks.
-func diskFull(dir string) bool {
+// space returns the bytes that df shows as available, and the size of the file system.
+func (n *Node) space() (available, size int64) {
 	var st unix.Statfs_t
-	if err := unix.Statfs(dir, &st); err != nil {
-		return false // whoever writes will find out
+	if err := unix.Statfs(n.deps.Dir, &st); err != nil || st.Blocks == 0 {
+		return math.MaxInt64, 0 // whoever writes will find out
 	}
-	free := st.Bavail
-	if os.Geteuid() == 0 {
-		free = st.Bfree
+	return int64(st.Bavail) * st.Bsize, int64(st.Blocks) * st.Bsize
+}
+
+// diskFull reports whether this process can write next to nothing more. Root may use some of
+// the blocks that are free and not available; only an allocation tells how many.
+func (n *Node) diskFull() bool {
+	if available, _ := n.space(); available >= minFreeBytes {
+		return false
 	}
-	return free*uint64(st.Bsize) < minFreeBytes
+	n.allocating.Lock()
+	defer n.allocating.Unlock()
+	f, err := os.OpenFile(n.deps.Dir, os.O_WRONLY|unix.O_TMPFILE, 0o600)
+	if err != nil {
+		return true
+	}
+	defer f.Close()
+	return unix.Fallocate(int(f.Fd()), 0, 0, minFreeBytes) != nil
 }
 
 // CheckSpace returns an error while the disk is full.
 func (n *Node) CheckSpace() error {
-	if !diskFull(n.deps.Dir) {
+	if !n.diskFull() {
 		return nil
 	}
 	kind := errs.Unavailable // which clients retry: another master will lead

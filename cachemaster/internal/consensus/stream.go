@@ -30,9 +30,9 @@ type streamLayer struct {
 	// generation is that of the group. Connections of another one are refused.
 	generation atomic.Uint64
 
-	mu     sync.Mutex
-	conns  map[*streamConn]struct{}
-	closed bool
+	mu               sync.Mutex
+	conns            map[*streamConn]struct{}
+	closed, refusing bool // for good, and for a while
 }
 
 var _ raft.StreamLayer = (*streamLayer)(nil)
@@ -108,7 +108,7 @@ func (s *streamLayer) Dial(address raft.ServerAddress, timeout time.Duration) (n
 func (s *streamLayer) enter(c net.Conn, awaited []byte) (net.Conn, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.closed {
+	if s.closed || s.refusing {
 		return nil, errors.Join(net.ErrClosed, c.Close())
 	}
 	sc := &streamConn{Conn: c, layer: s, awaited: awaited}
@@ -116,11 +116,25 @@ func (s *streamLayer) enter(c net.Conn, awaited []byte) (net.Conn, error) {
 	return sc, nil
 }
 
-// closeConns closes all connections and admits none any more.
-func (s *streamLayer) closeConns() {
+// disconnect closes all connections and admits none any more.
+func (s *streamLayer) disconnect() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.closed = true
+	s.closeConns()
+}
+
+// refuse is disconnect until it is called with false.
+func (s *streamLayer) refuse(on bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.refusing = on; on {
+		s.closeConns()
+	}
+}
+
+// closeConns needs the lock.
+func (s *streamLayer) closeConns() {
 	for c := range s.conns {
 		_ = c.Conn.Close() // it is given up; there is nothing to do about an error
 	}

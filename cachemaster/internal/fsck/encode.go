@@ -36,7 +36,7 @@ func (s *Service) Encode(r *api.EncodeRequest, stream api.FsckService_EncodeServ
 	defer s.running.Release(1)
 	last, called, progressed := &api.EncodeReply{}, time.Now().UnixNano(), time.Now()
 	// The first count marks all segments. Bytes lose their mark if a compaction moves them before it
-	// is committed, or out of shards. They keep their age, by which the later counts find them.
+	// is committed. They keep their age, by which the later counts find them. What changes later is left alone.
 	asks := func(*api.TreeSegment) bool { return true }
 	moved := func(s *api.TreeSegment) bool { return s.GetCompacted() && s.GetChangedNs() <= called }
 	for ; ; asks = moved {

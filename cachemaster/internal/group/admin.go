@@ -358,11 +358,14 @@ func (s *Service) follower(id string) (raft.Server, error) {
 }
 
 // appliedBy returns how far a follower has applied the log, as far as it was
-// heard of lately: -1 if it was not.
+// heard of lately: -1 if it was not, and 0 if its disk is bad.
 func (s *Service) appliedBy(v raft.Server) int64 {
 	if s.stateOf(v) != masterFollower {
 		return -1
 	}
 	a, _ := s.Announcements.Recent(string(v.ID))
+	if a.GetDiskFault() != "" {
+		return 0
+	}
 	return int64(a.GetAppliedIndex())
 }

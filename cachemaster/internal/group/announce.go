@@ -3,6 +3,7 @@ package group
 import (
 	"context"
 	"errors"
+	"strings"
 	"time"
 
 	"millrace/api"
@@ -18,18 +19,20 @@ const (
 	announceInterval = time.Second
 	// maxAddress bounds an address, in bytes.
 	maxAddress = 4 << 10
-	// maxDamage bounds the description of damage, in bytes.
-	maxDamage = 4 << 10
+	// maxText bounds the description of damage or of a disk's fault, in bytes.
+	maxText = 4 << 10
 )
 
 // Run announces this master to the leader until ctx ends. The only voter announces nothing:
 // the masters that it knows of may be those of another cluster on the same host.
 func (s *Service) Run(ctx context.Context) {
-	told, pause := false, time.Duration(0)
+	told, pause, handed := false, time.Duration(0), time.Time{}
 	for await.Sleep(ctx, s.Clock, pause) == nil {
 		pause = announceInterval
 		if s.Raft.Leading() || s.Node.Alone() {
-			s.setApart(false)
+			if s.setApart(false); s.Clock.Now().Sub(handed) >= handOverPause && s.leaveBadDisk(ctx) {
+				handed = s.Clock.Now()
+			}
 			continue
 		}
 		reply, err := s.announceOnce(ctx)
@@ -61,12 +64,9 @@ func (s *Service) setApart(apart bool) {
 }
 
 func (s *Service) announceOnce(ctx context.Context) (*api.AnnounceReply, error) {
-	if s.ownDamage() != "" { // its state may be empty, and the leader of another cluster would answer too
-		leader, err := s.findLeader(ctx)
-		if err != nil {
-			return nil, err
-		}
-		return s.announceTo(ctx, []string{leader.GetAddress()})
+	if s.ownDamage() != "" {
+		_, reply, err := s.announceToOwnLeader(ctx)
+		return reply, err
 	}
 	addresses := s.others()
 	if s.Raft.Running() {
@@ -77,10 +77,21 @@ func (s *Service) announceOnce(ctx context.Context) (*api.AnnounceReply, error) 
 	return s.announceTo(ctx, addresses)
 }
 
+// announceToOwnLeader is for a damaged master: its state may be empty, and the leader of another cluster would answer too.
+func (s *Service) announceToOwnLeader(ctx context.Context) (address string, _ *api.AnnounceReply, _ error) {
+	leader, err := s.findLeader(ctx)
+	if err != nil {
+		return "", nil, err
+	}
+	reply, err := s.announceTo(ctx, []string{leader.GetAddress()})
+	return leader.GetAddress(), reply, err
+}
+
 func (s *Service) announceTo(ctx context.Context, addresses []string) (*api.AnnounceReply, error) {
 	in := &api.AnnounceRequest{
 		Id: s.Node.ID(), Grpc: s.Raft.GRPC, Http: s.Raft.HTTP, Raft: s.Node.Address(),
 		AppliedIndex: s.Raft.State().Index, Empty: !s.entered.Load(), Build: s.build(), Security: s.ownSecurity(), Damage: s.ownDamage(),
+		DiskFault: boundedText(s.Node.DiskFault()),
 	}
 	return askLeader(ctx, s.Peers, addresses, func(ctx context.Context, c api.GroupServiceClient) (*api.AnnounceReply, error) {
 		return c.Announce(ctx, in)
@@ -135,8 +146,24 @@ func (s *Service) Announce(ctx context.Context, r *api.AnnounceRequest) (*api.An
 	s.Builds.PutMaster(s.Node.ID(), s.build())
 	return &api.AnnounceReply{
 		Member: true, Versions: s.Versions(), Builds: s.Builds.Masters(), UfsTroubles: s.OwnErrors(), Security: s.mastersSecurity(),
-		Native: s.OwnHealth(), OldImage: s.OwnEvidence(), DamagedMasters: s.DamagedMasters(),
+		Native: s.OwnHealth(), OldImage: s.OwnEvidence(), DamagedMasters: s.DamagedMasters(), MasterDisks: s.MasterDisks(),
 	}, nil
+}
+
+// announced returns one text of the recent announcements, by ID, where it is not empty.
+func (s *Service) announced(text func(*api.AnnounceRequest) string) map[string]string {
+	all := map[string]string{}
+	for _, id := range s.Announcements.IDs() {
+		if a, _ := s.Announcements.Recent(id); text(a) != "" {
+			all[id] = text(a)
+		}
+	}
+	return all
+}
+
+// boundedText returns a text as an announcement can hold it.
+func boundedText(text string) string {
+	return strings.ToValidUTF8(text[:min(len(text), maxText)], "?")
 }
 
 func checkAnnouncement(r *api.AnnounceRequest) error {
@@ -147,8 +174,8 @@ func checkAnnouncement(r *api.AnnounceRequest) error {
 		return errs.E(errs.Invalid, "announce master", r.GetId(), errors.New("an address is missing"))
 	case max(len(r.GetGrpc()), len(r.GetHttp()), len(r.GetRaft())) > maxAddress:
 		return errs.E(errs.Invalid, "announce master", r.GetId(), errors.New("an address is too long"))
-	case len(r.GetDamage()) > maxDamage:
-		return errs.E(errs.Invalid, "announce master", r.GetId(), errors.New("the description of its damage is too long"))
+	case max(len(r.GetDamage()), len(r.GetDiskFault())) > maxText:
+		return errs.E(errs.Invalid, "announce master", r.GetId(), errors.New("the description of its damage or its disk is too long"))
 	}
 	return builds.Check("announce master", r.GetId(), r.GetBuild())
 }

@@ -3,7 +3,6 @@ package group
 import (
 	"context"
 	"errors"
-	"strings"
 	"time"
 
 	"millrace/api"
@@ -41,11 +40,7 @@ func (s *Service) leave(ctx context.Context) error {
 }
 
 func (s *Service) tryToLeave(ctx context.Context) error {
-	leader, err := s.findLeader(ctx)
-	if err != nil {
-		return err
-	}
-	reply, err := s.announceTo(ctx, []string{leader.GetAddress()})
+	leader, reply, err := s.announceToOwnLeader(ctx)
 	if err != nil {
 		return err
 	}
@@ -57,7 +52,7 @@ func (s *Service) tryToLeave(ctx context.Context) error {
 	if !reply.GetMember() {
 		return ErrLeft
 	}
-	_, err = ask(ctx, s.Peers, leader.GetAddress(), func(ctx context.Context, c api.GroupServiceClient) (*api.RemoveMasterReply, error) {
+	_, err = ask(ctx, s.Peers, leader, func(ctx context.Context, c api.GroupServiceClient) (*api.RemoveMasterReply, error) {
 		return c.RemoveMaster(ctx, &api.RemoveMasterRequest{Id: s.Node.ID()})
 	})
 	return err
@@ -100,7 +95,7 @@ func (s *Service) askToBeAdded(ctx context.Context) error {
 // ownDamage returns why this master is being rebuilt; "" if it is not.
 func (s *Service) ownDamage() string {
 	if report := s.Journal.Last(); report.Stage != damage.Healthy {
-		return strings.ToValidUTF8(report.Cause[:min(len(report.Cause), maxDamage)], "?")
+		return boundedText(report.Cause)
 	}
 	return ""
 }
@@ -110,11 +105,5 @@ func (s *Service) DamagedMasters() map[string]string {
 	if !s.Raft.Leading() {
 		return s.told.Load().GetDamagedMasters()
 	}
-	all := map[string]string{}
-	for _, id := range s.Announcements.IDs() {
-		if a, _ := s.Announcements.Recent(id); a.GetDamage() != "" {
-			all[id] = a.GetDamage()
-		}
-	}
-	return all
+	return s.announced((*api.AnnounceRequest).GetDamage)
 }

@@ -198,7 +198,8 @@ func (m *Table) hear(r *api.HeartbeatRequest) {
 	if w.left && r.GetStartEpoch() == w.epoch {
 		return // it was under way when the worker stopped, and the last one has overtaken it
 	}
-	changed := !proto.Equal(w.addresses, r.GetAddresses()) || len(w.tiers) != len(r.GetTiers())
+	changed := !proto.Equal(w.addresses, r.GetAddresses()) || len(w.tiers) != len(r.GetTiers()) ||
+		w.writes.GetDiskFault() != r.GetWrites().GetDiskFault()
 	m.countWorker(w, r)
 	w.heard, w.epoch = m.now(), max(r.GetStartEpoch(), 1)
 	if w.left = r.GetLeaving(); w.left {

@@ -72,6 +72,8 @@ type Sources struct {
 	Native    func() *api.NativeHealth // nil unless this master leads and has native under-stores
 	OldImage  func() string            // see history.Guard.Evidence
 	Damage    func() damage.Report
+	Dir       string // the data directory
+	DiskFault func() string
 }
 
 // Register registers the metrics with reg, unless that is nil. from is called for each scrape.
@@ -119,6 +121,11 @@ func (c *collector) collect(ch chan<- prometheus.Metric) {
 	gauge(old, "old_image", "1 if this master leads, and a worker has seen a state that it does not have.")
 	gauge(float64(c.Members.CountDuplicates()), "duplicate_workers", "Workers with whose ID a second process runs.")
 	gauge(float64(max(c.Damage().Found.Unix(), 0)), "damage_timestamp_seconds", "When this master last found its files or its state damaged; 0 if never.")
+	diskUp := 1.0
+	if c.DiskFault() != "" {
+		diskUp = 0
+	}
+	gauge(diskUp, "directory_up", "0 while the disk of the data directory hangs, fails or is nearly full.", "dir", labelText(c.Dir))
 	gauge(leads, "leader", "1 if this master leads.")
 	gauge(float64(st.Index), "applied_index", "Index of the last log entry that the state machine applied.")
 	for state, n := range c.Members.CountByState() {

@@ -51,10 +51,14 @@ func (s *Service) cluster() upkeep.Cluster {
 	for _, w := range s.Members.Workers() {
 		id, state := w.GetId(), w.GetState()
 		left, unheard := s.Members.Absence(id)
-		c.Workers = append(c.Workers, upkeep.Worker{
-			ID: id, Address: w.GetAddresses().GetGrpc(), Domain: members.DomainOf(w),
-			Up: state == members.Live || state == members.Draining, Left: left, Unheard: unheard, Draining: st.Workers[id].Draining,
-		})
+		k := upkeep.Worker{
+			ID: id, Address: w.GetAddresses().GetGrpc(), Domain: members.DomainOf(w), Left: left, Unheard: unheard, Draining: st.Workers[id].Draining,
+		}
+		if state == members.Live || state == members.Draining {
+			k.DiskFault = w.GetWrites().GetDiskFault()
+			k.Up = k.DiskFault == ""
+		}
+		c.Workers = append(c.Workers, k)
 	}
 	return c
 }

@@ -29,15 +29,16 @@ func (r *Replica) Run(ctx context.Context, l Leader) {
 	defer r.running.Store(false)
 	stop := func() {}
 	defer func() { stop() }()
-	for {
+	for leads := false; ; {
 		select {
-		case leads := <-r.Node.LeaderCh():
-			stop()
-			if stop = func() {}; leads {
-				stop = r.beginTerm(ctx, l)
-			}
+		case leads = <-r.Node.LeaderCh():
+		case <-r.Node.SuspendedCh():
 		case <-ctx.Done():
 			return
+		}
+		stop()
+		if stop = func() {}; leads && r.Node.Suspended() == nil {
+			stop = r.beginTerm(ctx, l)
 		}
 	}
 }

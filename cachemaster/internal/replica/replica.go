@@ -160,13 +160,15 @@ func (r *Replica) Apart() bool { return r.apart.Load() && !r.leading.Load() }
 // SetApart records what a leader said, and reports whether that is news.
 func (r *Replica) SetApart(apart bool) bool { return r.apart.Swap(apart) != apart }
 
-// Ready returns nil when a leader is known and the state machine has caught up with what is
-// known to be committed.
+// Ready returns nil when the disk works, a leader is known and the state machine has caught up
+// with what is known to be committed.
 func (r *Replica) Ready() error {
 	if !r.running.Load() {
 		return errs.E(errs.Unavailable, "", "", errors.New("the master is not running"))
 	}
-	switch leader := r.LeaderID(); {
+	switch leader, fault := r.LeaderID(), r.Node.DiskErr(); {
+	case fault != nil:
+		return fault
 	case leader == "":
 		return errs.E(errs.Unavailable, "", "", errors.New("no leader is known"))
 	case leader == r.ID() && !r.leading.Load():

@@ -59,6 +59,7 @@ func (s *clusterService) Status(ctx context.Context, _ *api.StatusRequest) (*api
 		OldImage:    s.Group.OldImage(),
 
 		DamagedMasters: s.Group.DamagedMasters(),
+		MasterDisks:    s.Group.MasterDisks(),
 		WorkerCounters: s.Members.WorkerCounters(),
 	}, nil
 }

@@ -112,15 +112,21 @@ func NewServer(d Deps) *grpc.Server {
 	return s
 }
 
-// memberGate refuses calls while this master is not in the group.
+// memberGate refuses calls while this master is not in the group, or is suspended.
 type memberGate struct{ raft *replica.Replica }
 
 // entered admits all calls to a member of the group, and to others those about entering it.
 func (g memberGate) entered(method string) error {
-	if g.raft.Running() && !g.raft.Apart() || method == api.GroupService_Found_FullMethodName || method == api.GroupService_Leader_FullMethodName {
+	switch fault := g.raft.Node.Suspended(); {
+	case method == api.GroupService_Found_FullMethodName || method == api.GroupService_Leader_FullMethodName:
+		return nil
+	case fault != nil:
+		return errs.Errorf(errs.Unavailable, "master %s is out of service: %s", g.raft.ID(), fault.Error())
+	case !g.raft.Running() || g.raft.Apart():
+		return errs.E(errs.Unavailable, "", "", replica.ErrNotEntered)
+	default:
 		return nil
 	}
-	return errs.E(errs.Unavailable, "", "", replica.ErrNotEntered)
 }
 
 func (g memberGate) unary(ctx context.Context, req any, info *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (any, error) {

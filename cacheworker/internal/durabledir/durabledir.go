@@ -3,11 +3,13 @@
 // Invariants:
 //   - A directory whose disk is not mounted takes nothing: the mount would hide it. That is known by
 //     the mount point that the directory was last seen on, which the data directory records.
+//   - Fault never waits for the disk. Its probes leave no file behind where the file system has O_TMPFILE.
 //   - Another disk on the same mount point is accepted, and so is any place that has the worker's folder.
 package durabledir
 
 import (
 	"cmp"
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -16,10 +18,12 @@ import (
 	"os"
 	"path/filepath"
 	"sync"
+	"time"
 
 	"golang.org/x/sys/unix"
 
 	"millrace/cacheworker/internal/statefile"
+	"millrace/internal/diskprobe"
 	"millrace/internal/errs"
 	"millrace/internal/mountinfo"
 	"millrace/internal/nspath"
@@ -31,6 +35,11 @@ const (
 	// placeFile holds a place in the data directory.
 	placeFile = "durable-dir.json"
 
+	// probeFile is written in the worker's folder, if the file system has no nameless files.
+	probeFile = "probe"
+	// probeTimeout is longer than a master's, since a sync may queue behind gigabytes here.
+	probeTimeout = 14 * time.Second
+
 	op = "keep native files in"
 )
 
@@ -40,6 +49,7 @@ type Config struct {
 	DataDir   string
 	Worker    string // its ID
 	CacheDirs []string
+	Needed    func() bool // whether the cluster keeps files here; else the disk is not probed
 	Log       *slog.Logger
 }
 
@@ -51,7 +61,8 @@ type place struct {
 
 // Dir is safe for concurrent use.
 type Dir struct {
-	cfg Config
+	cfg  Config
+	disk *diskprobe.Monitor
 
 	mu     sync.Mutex
 	last   place
@@ -62,6 +73,7 @@ type Dir struct {
 func Open(cfg Config) *Dir {
 	cfg.Path = cmp.Or(cfg.Path, filepath.Join(cfg.DataDir, defaultName))
 	d := &Dir{cfg: cfg}
+	d.disk = diskprobe.New(diskprobe.Config{Dir: cfg.Path, Probe: d.probe, Timeout: probeTimeout, Log: cfg.Log})
 	if err := statefile.Read("read the place of durable_dir", d.file(), func(b []byte) error { return json.Unmarshal(b, &d.last) }); err != nil {
 		cfg.Log.Warn("this worker cannot tell whether the disk of durable_dir is mounted", "err", err)
 	}
@@ -69,6 +81,24 @@ func Open(cfg Config) *Dir {
 		cfg.Log.Warn("this worker takes no replicas", "err", err)
 	}
 	return d
+}
+
+// Run probes the disk until ctx ends.
+func (d *Dir) Run(ctx context.Context) { d.disk.Run(ctx) }
+
+// Fault is errs.Timeout while the disk hangs, errs.Unavailable while it fails, and else nil.
+func (d *Dir) Fault() error { return d.disk.Err() }
+
+// probe makes a new file each time, as a segment does, and keeps no disk from being unmounted.
+func (d *Dir) probe() error {
+	if !d.cfg.Needed() {
+		return nil
+	}
+	err := diskprobe.Write(nearest(d.Folder()), unix.O_TMPFILE)
+	if errors.Is(err, errors.ErrUnsupported) {
+		err = diskprobe.Write(filepath.Join(d.Folder(), probeFile), os.O_CREATE)
+	}
+	return err
 }
 
 func (d *Dir) file() string { return filepath.Join(d.cfg.DataDir, placeFile) }
@@ -94,7 +124,7 @@ func (d *Dir) Device() (uint64, error) {
 	return dir.Dev, err
 }
 
-// Check refuses a place where files would not last, or cannot be made.
+// Check refuses a place where files would not last, or cannot be made. A disk that hangs is waited for.
 func (d *Dir) Check() error {
 	if err := d.CheckMounted(); err != nil {
 		return err
@@ -117,6 +147,9 @@ func (d *Dir) Check() error {
 	if err := unix.Faccessat(unix.AT_FDCWD, own, unix.W_OK, unix.AT_EACCESS); err != nil {
 		return errs.E(errs.Unsupported, op, d.cfg.Path, fmt.Errorf("%s cannot be written: %s", own, err.Error())).
 			WithHint("check its owner and its disk, and under systemd the unit's ReadWritePaths")
+	}
+	if err := d.Fault(); errors.Is(err, errs.Unavailable) {
+		return err
 	}
 	return nil
 }

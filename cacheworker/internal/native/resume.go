@@ -8,6 +8,7 @@ import (
 	"millrace/api/wire"
 	"millrace/block"
 	"millrace/durable/replica"
+	"millrace/durable/segment"
 	"millrace/internal/errs"
 	"millrace/internal/session"
 )
@@ -18,8 +19,8 @@ type attemptError struct{ error }
 func (e attemptError) Unwrap() error { return e.error }
 
 func endsOnlyAttempt(err error) bool {
-	return errors.As(err, new(attemptError)) || errors.As(err, new(replica.UnfitError)) || errors.Is(err, errLost) ||
-		errors.Is(err, replica.ErrStopping) || errors.Is(err, errUncertain) || errors.Is(err, session.ErrUncertain)
+	return errors.As(err, new(attemptError)) || errors.As(err, new(replica.UnfitError)) || errors.As(err, new(segment.DiskError)) ||
+		errors.Is(err, errLost) || errors.Is(err, replica.ErrStopping) || errors.Is(err, errUncertain) || errors.Is(err, session.ErrUncertain)
 }
 
 // explain marks an error that may stem from the end of the worker's session. The caller has the batch to itself.

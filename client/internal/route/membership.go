@@ -22,6 +22,8 @@ type member struct {
 	bootID string
 	state  string // "live", "suspect", "lost", "draining"
 	here   bool   // it is on this host, and its socket can be seen
+	// badDisk says that the disk for its drafts of native files hangs or fails.
+	badDisk bool
 	// replica says that it is to keep a replica of what it is asked for.
 	replica bool
 	// optional says that it keeps this host's copy of the file, and may decline to.
@@ -71,9 +73,14 @@ func membershipOf(m *api.Membership) *membership {
 		a := w.GetAddresses()
 		id := block.WorkerID(w.GetId())
 		out.hosts[a.GetBootId()] = true
-		out.members[id] = member{id: id, data: a.GetData(), unix: a.GetUnixSocket(), bootID: a.GetBootId(), state: w.GetState()}
+		out.members[id] = member{id: id, data: a.GetData(), unix: a.GetUnixSocket(), bootID: a.GetBootId(), state: w.GetState(), badDisk: w.GetWrites().GetDiskFault() != ""}
 	}
 	return out
+}
+
+// takesDrafts reports whether drafts may stay with a worker, or move to it.
+func (m *membership) takesDrafts(id block.WorkerID) bool {
+	return m.members[id].state == "live" && !m.members[id].badDisk
 }
 
 // find marks the workers of this host, once for all open files.

@@ -21,7 +21,8 @@ func (r *Router) WorkerToWrite(ctx context.Context, id block.FileID) (*Worker, e
 	if err != nil {
 		return nil, err
 	}
-	owners := m.owners(block.Key{File: id}, 0, r.cfg.Owners, r.workers.tripped, true)
+	avoid := func(w block.WorkerID) bool { return m.members[w].badDisk || r.workers.tripped(w) }
+	owners := m.owners(block.Key{File: id}, 0, r.cfg.Owners, avoid, true)
 	if len(owners) == 0 {
 		return nil, errs.E(errs.Unavailable, "", "", errors.New("the cluster has no worker"))
 	}
@@ -34,17 +35,17 @@ func (r *Router) WorkerToResume(ctx context.Context, id block.FileID, failed []b
 	if err != nil {
 		return nil, err
 	}
-	avoid := func(w block.WorkerID) bool { return slices.Contains(failed, w) }
+	avoid := func(w block.WorkerID) bool { return m.members[w].badDisk || slices.Contains(failed, w) }
 	if owners := m.owners(block.Key{File: id}, 0, len(m.placement.Workers), avoid, true); len(owners) > 0 {
 		return r.workers.get(&owners[0])
 	}
 	return r.WorkerToWrite(ctx, id)
 }
 
-// ShouldLeave reports whether a worker drains or is silent, and another could take its drafts.
+// ShouldLeave reports whether a worker drains, is silent or has a bad disk, and another could take its drafts.
 func (r *Router) ShouldLeave(id block.WorkerID) bool {
 	m, _ := r.members.now()
-	return m != nil && m.members[id].state != "live" && r.HasOther(id)
+	return m != nil && !m.takesDrafts(id) && r.HasOther(id)
 }
 
 // IsDraining reports whether a worker drains, and is up.
@@ -53,10 +54,10 @@ func (r *Router) IsDraining(id block.WorkerID) bool {
 	return m != nil && m.members[id].state == "draining"
 }
 
-// HasOther reports whether the masters know another live worker.
+// HasOther reports whether the masters know another worker that takes drafts.
 func (r *Router) HasOther(id block.WorkerID) bool {
 	m, _ := r.members.now()
-	return m != nil && slices.ContainsFunc(m.placement.Workers, func(w block.PlacedWorker) bool { return w.ID != id && m.members[w.ID].state == "live" })
+	return m != nil && slices.ContainsFunc(m.placement.Workers, func(w block.PlacedWorker) bool { return w.ID != id && m.takesDrafts(w.ID) })
 }
 
 // Write runs request on a write connection to x: always the same one for the same stream.
