@@ -138,7 +138,7 @@ func TestWorkersDiskHangs(t *testing.T) {
 	r.verify(t)
 }
 
-// The only copy is rescued from a disk that can still be read, and a writer without another worker waits.
+// The only copy is rescued from a disk that can still be read.
 func TestOnlyCopyOnADiskThatHangs(t *testing.T) {
 	testmode.Long(t)
 	testenv.Require(t, testenv.Mounts)

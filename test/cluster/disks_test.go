@@ -112,7 +112,7 @@ func TestWorkerLosesPower(t *testing.T) {
 	image := cuttable(t, w)
 	must.OK(t, c.Start(bounded(t)))
 	files := c.source(t, 60, 300<<10)
-	for range 3 {
+	for range testmode.Size(1, 3) {
 		cl, err := c.Client(t.Context(), throughWorkers)
 		must.OK(t, err)
 		r := c.readers(t, cl, 4, files)
@@ -170,7 +170,7 @@ func TestLeadersDiskFails(t *testing.T) {
 	testenv.Require(t, testenv.Strace)
 	c := start(t, 3, 1, nil)
 	l := newLoad(t, c, c.source(t, 8, 300<<10), stores(t))
-	for _, f := range disk.Failures() {
+	for _, f := range testmode.Size(disk.Failures()[1:2], disk.Failures()) {
 		l.more(10, 5)
 		leader := c.leader(t)
 		heal, err := disk.Fail(t.Context(), leader.PID(), f)

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"millrace/internal/must"
+	"millrace/internal/testmode"
 	"millrace/test/harness"
 	"millrace/test/hosts"
 )
@@ -18,7 +19,7 @@ func TestPartitions(t *testing.T) {
 	l := newLoad(t, c, c.source(t, 8, 300<<10), stores(t))
 	l.more(20, 5)
 	workers := c.Workers()
-	for _, tc := range []struct {
+	for i, tc := range []struct {
 		name string
 		lose func(ctx context.Context, leader string) (hosts.Heal, error)
 		// deposed: another master leads then.
@@ -36,6 +37,9 @@ func TestPartitions(t *testing.T) {
 		}, false},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
+			if i%2 == 1 {
+				testmode.Long(t)
+			}
 			leader := c.leader(t)
 			heal, err := tc.lose(t.Context(), leader.Name)
 			must.OK(t, err)

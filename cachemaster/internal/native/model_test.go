@@ -483,6 +483,12 @@ func isHeld(k *api.PendingKey) bool {
 	return strings.HasSuffix(string(k.GetReason()), ", which was refused")
 }
 
+// isLastUpload reports whether an object is the one that was last uploaded to a path.
+func (m *model) isLastUpload(p string, o object) (is bool) {
+	m.read(func(t *tree.Tx) { is = o.tag != "" && o.tag == string(t.Key(volume, p).GetTag()) })
+	return is
+}
+
 // checkConflicts wants each of our versions to be in the bucket and reported, if it has not kept its path.
 // A later write through a hard link replaces that object, and so waits for a refused file like any replacement.
 func (m *model) checkConflicts(failed []*api.PendingKey) {
@@ -496,7 +502,7 @@ func (m *model) checkConflicts(failed []*api.PendingKey) {
 		want, known := m.bytesOfTag(f.Tag())
 		if strings.HasPrefix(p, ufs.ConflictsDir) {
 			m.require(reported[p], "the conflict %q is not among %v", p, failed)
-			m.require(!known || all[p].data == want || m.wasDestroyed(want) || held[p] && all[p].data != "", "the bucket lacks %q at %q", want, p)
+			m.require(!known || all[p].data == want || m.wasDestroyed(want) || held[p] && m.isLastUpload(p, all[p]), "the bucket lacks %q at %q", want, p)
 		}
 		m.checkPath(p)
 	}
