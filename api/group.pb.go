@@ -350,10 +350,11 @@ type AnnounceRequest struct {
 	Http          string                 `protobuf:"bytes,3,opt,name=http,proto3" json:"http,omitempty"`
 	Raft          string                 `protobuf:"bytes,4,opt,name=raft,proto3" json:"raft,omitempty"`
 	AppliedIndex  uint64                 `protobuf:"varint,5,opt,name=applied_index,json=appliedIndex,proto3" json:"applied_index,omitempty"`
-	Empty         bool                   `protobuf:"varint,6,opt,name=empty,proto3" json:"empty,omitempty"`                         // its disk is, and it does not take part yet
-	Build         *Build                 `protobuf:"bytes,7,opt,name=build,proto3" json:"build,omitempty"`                          // absent: an older one
-	Damage        string                 `protobuf:"bytes,8,opt,name=damage,proto3" json:"damage,omitempty"`                        // why it is being rebuilt; empty if it is not
-	DiskFault     string                 `protobuf:"bytes,9,opt,name=disk_fault,json=diskFault,proto3" json:"disk_fault,omitempty"` // its disk hangs, fails or is nearly full; empty if all is well
+	Empty         bool                   `protobuf:"varint,6,opt,name=empty,proto3" json:"empty,omitempty"`                                    // its disk is, and it does not take part yet
+	Build         *Build                 `protobuf:"bytes,7,opt,name=build,proto3" json:"build,omitempty"`                                     // absent: an older one
+	Damage        string                 `protobuf:"bytes,8,opt,name=damage,proto3" json:"damage,omitempty"`                                   // why it is being rebuilt; empty if it is not
+	DiskFault     string                 `protobuf:"bytes,9,opt,name=disk_fault,json=diskFault,proto3" json:"disk_fault,omitempty"`            // its disk hangs, fails or is nearly full; empty if all is well
+	DiskSeverity  uint32                 `protobuf:"varint,10,opt,name=disk_severity,json=diskSeverity,proto3" json:"disk_severity,omitempty"` // of that fault: the least one leads
 	Security      *MemberSecurity        `protobuf:"bytes,90,opt,name=security,proto3" json:"security,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -450,6 +451,13 @@ func (x *AnnounceRequest) GetDiskFault() string {
 		return x.DiskFault
 	}
 	return ""
+}
+
+func (x *AnnounceRequest) GetDiskSeverity() uint32 {
+	if x != nil {
+		return x.DiskSeverity
+	}
+	return 0
 }
 
 func (x *AnnounceRequest) GetSecurity() *MemberSecurity {
@@ -1274,7 +1282,7 @@ const file_group_proto_rawDesc = "" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04disk\x18\x02 \x01(\tR\x04disk\x12\x18\n" +
 	"\afounded\x18\x03 \x01(\bR\afounded\x12\x14\n" +
-	"\x05known\x18\x04 \x01(\bR\x05known\"\xb2\x02\n" +
+	"\x05known\x18\x04 \x01(\bR\x05known\"\xd7\x02\n" +
 	"\x0fAnnounceRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04grpc\x18\x02 \x01(\tR\x04grpc\x12\x12\n" +
@@ -1285,7 +1293,9 @@ const file_group_proto_rawDesc = "" +
 	"\x05build\x18\a \x01(\v2\x12.millrace.v1.BuildR\x05build\x12\x16\n" +
 	"\x06damage\x18\b \x01(\tR\x06damage\x12\x1d\n" +
 	"\n" +
-	"disk_fault\x18\t \x01(\tR\tdiskFault\x127\n" +
+	"disk_fault\x18\t \x01(\tR\tdiskFault\x12#\n" +
+	"\rdisk_severity\x18\n" +
+	" \x01(\rR\fdiskSeverity\x127\n" +
 	"\bsecurity\x18Z \x01(\v2\x1b.millrace.v1.MemberSecurityR\bsecurity\"\xaa\x06\n" +
 	"\rAnnounceReply\x12\x16\n" +
 	"\x06member\x18\x01 \x01(\bR\x06member\x12D\n" +

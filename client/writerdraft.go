@@ -185,25 +185,6 @@ type limits struct {
 
 func within(d time.Duration) limits { return limits{until: time.Now().Add(d)} }
 
-// watch calls cancel when drafts should leave a worker, until stop is called.
-func (d *draft) watch(ctx context.Context, id block.WorkerID, cancel func()) (stop func()) {
-	done := make(chan struct{})
-	timer := time.AfterFunc(watchEvery, func() {
-		defer close(done)
-		defer cancel()
-		for !d.c.router.ShouldLeave(id) {
-			if wait.For(ctx, watchEvery) != nil {
-				return
-			}
-		}
-	})
-	return func() {
-		if cancel(); !timer.Stop() {
-			<-done
-		}
-	}
-}
-
 // try sends a request once.
 func (d *draft) try(ctx context.Context, r *api.DraftRequest, data []byte, l limits) (*api.DraftReply, error) {
 	ctx, cancel := context.WithDeadline(ctx, l.until)
@@ -213,7 +194,9 @@ func (d *draft) try(ctx context.Context, r *api.DraftRequest, data []byte, l lim
 		return nil, err
 	}
 	if l.leaves {
-		defer d.watch(ctx, x.ID(), cancel)()
+		var stop func()
+		ctx, stop = wait.While(ctx, watchEvery, func() bool { return !d.c.router.ShouldLeave(x.ID()) })
+		defer stop()
 	}
 	if r.GetCommit() != nil {
 		r.Commit.UntilMs = x.ClockAt(l.wanted)

@@ -127,7 +127,7 @@ func (w *work) writeShards(ctx context.Context, s *api.TreeSegment, to []string,
 	if err != nil {
 		return nil, err
 	}
-	ctx, cancel := context.WithTimeout(ctx, orderTimeout)
+	ctx, cancel := w.orderTo(ctx, r.GetWorker())
 	defer cancel()
 	encoding, err := client.EncodeSegment(ctx, r)
 	return encoding, errs.Wrap(err, fmt.Sprintf("encode segment %d on worker", w.segment), r.GetWorker())

@@ -20,7 +20,7 @@ const (
 	lastCopies priority = iota
 	repairs
 	checks
-	background // compaction, and encoding that was asked for
+	background // compaction, encoding that was asked for, and rescues from bad disks
 	cold       // encoding by age, and after it scrubbing
 	priorities
 )

@@ -184,6 +184,8 @@ func (s *surveyor) look(f *findings, id uint64, segment *api.TreeSegment) {
 		t.compact = time.Since(f.sparse[id]) >= settleFor
 	}
 	switch lacks := n.lacks() && f.hasTarget(n); {
+	case lacks && n.readable == 0 && f.onBadDisk(segment): // each read may take its whole timeout
+		f.add(s.work, background, t, true)
 	case lacks && n.readable <= 1:
 		f.add(s.work, lastCopies, t, true)
 	case lacks || len(n.surplus) > 0:
@@ -225,6 +227,10 @@ func neededToCompact(copies int, n needs) int {
 
 func (v *view) hasTarget(n needs) bool {
 	return slices.ContainsFunc(v.Workers, func(w Worker) bool { return takesCopies(v.members[w.ID]) && !slices.Contains(n.domains, w.Domain) })
+}
+
+func (v *view) onBadDisk(s *api.TreeSegment) bool {
+	return slices.ContainsFunc(s.GetReplicas(), func(r *api.TreeReplica) bool { return v.members[r.GetWorker()].DiskFault != "" })
 }
 
 func takesCopies(m member) bool { return m.fit() && !m.full() }

@@ -11,6 +11,8 @@ import (
 	"millrace/api/wire"
 	"millrace/cachemaster/tree"
 	"millrace/internal/errs"
+	"millrace/internal/session"
+	"millrace/internal/wait"
 )
 
 const (
@@ -69,10 +71,17 @@ func (w *work) do(ctx context.Context) error {
 	return cmp.Or(err, failed)
 }
 
+// orderTo returns the context of an order to a worker. One whose disk hangs keeps its connection, and would hold up the segment.
+func (k *Keeper) orderTo(ctx context.Context, worker string) (_ context.Context, cancel func()) {
+	ctx, expire := context.WithTimeout(ctx, orderTimeout)
+	ctx, stop := wait.While(ctx, session.RenewEvery, func() bool { return k.current().members[worker].absent < silentTicks })
+	return ctx, func() { stop(); expire() }
+}
+
 // Check has a worker read a replica, and records whether it is damaged. It returns the damage; ""
 // if there is none.
 func (k *Keeper) Check(ctx context.Context, segment uint64, r *api.TreeReplica) (damage string, _ error) {
-	ctx, cancel := context.WithTimeout(ctx, orderTimeout)
+	ctx, cancel := k.orderTo(ctx, r.GetWorker())
 	defer cancel()
 	client, err := k.Dial(k.current().members[r.GetWorker()].Worker)
 	if err != nil {
@@ -140,7 +149,7 @@ func (w *work) drop(ctx context.Context, s *api.TreeSegment, n needs, copied boo
 }
 
 func (w *work) copyTo(ctx context.Context, to Worker, s *api.TreeSegment, shard uint32) error {
-	ctx, cancel := context.WithTimeout(ctx, orderTimeout)
+	ctx, cancel := w.orderTo(ctx, to.ID)
 	defer cancel()
 	client, err := w.Dial(to)
 	if err != nil {
@@ -172,7 +181,7 @@ func (w *work) moveOut(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		within, cancel := context.WithTimeout(ctx, orderTimeout)
+		within, cancel := w.orderTo(ctx, r.GetWorker())
 		reply, err := client.Compact(within, r)
 		if cancel(); err != nil {
 			return errs.Wrap(err, "compact on worker", r.GetWorker())

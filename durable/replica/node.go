@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"log/slog"
@@ -268,7 +269,8 @@ func (n *Node) takeReport() *api.DiskReport {
 	defer n.mu.Unlock()
 	defer clear(n.unreadable)
 	return &api.DiskReport{
-		Epoch: n.disk.GetEpoch(), FreeBytes: n.disk.GetFreeBytes(), Unfit: n.disk.GetUnfit(), Unreadable: slices.Collect(maps.Keys(n.unreadable)),
+		Epoch: n.disk.GetEpoch(), FreeBytes: n.disk.GetFreeBytes(), Unreadable: slices.Collect(maps.Keys(n.unreadable)),
+		Unfit: cmp.Or(n.disk.GetUnfit(), oneLine(n.DiskFault())), // heartbeats say so too, but may wait for the same disk
 	}
 }
 

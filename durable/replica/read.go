@@ -33,6 +33,7 @@ const (
 	rankFar
 	rankSlow
 	rankDoubtful
+	rankOwnBad // a local read has no timeout
 )
 
 // Read fills the parts of p that spans cover; p stands for the file from an offset on, and has at
@@ -117,7 +118,9 @@ func (n *Node) ranked(of *api.SegmentPlaces, reach int64) []*api.ReplicaPlace {
 
 func (n *Node) rank(at *api.ReplicaPlace, reach int64) int {
 	switch {
-	case at.GetDoubtful() || at.GetLength() < reach || at.GetWorker() == n.Worker && n.DiskFault() != nil:
+	case at.GetWorker() == n.Worker && n.DiskFault() != nil:
+		return rankOwnBad
+	case at.GetDoubtful() || at.GetLength() < reach:
 		return rankDoubtful
 	case at.GetWorker() == n.Worker:
 		return rankOwn

@@ -39,9 +39,10 @@ func NativeFaults(st *client.Status) (f Findings) {
 	}
 	for _, w := range st.Workers {
 		switch check := "durable_dir of worker " + w.ID; {
-		case w.Durable == nil || w.State != "live": // it takes no replicas anyway
-		case w.Durable.Error != "":
+		case w.Durable == nil:
+		case w.Durable.Error != "": // which may be why it is silent
 			f.Warn(check, "it takes no replicas: "+w.Durable.Error, "repair the disk, or set worker.durable_dir to another one and restart the worker")
+		case w.State != "live": // it takes no replicas anyway
 		case w.Durable.Full:
 			f.Warn(check, "it takes no replicas: its disk is full", "remove files or other data from that disk, or add a worker")
 		case w.Durable.BadReplicas > 0:

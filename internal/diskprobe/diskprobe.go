@@ -13,6 +13,7 @@ import (
 	"log/slog"
 	"os"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"syscall"
 	"time"
@@ -68,8 +69,10 @@ func (m *Monitor) Run(ctx context.Context) {
 
 // probe takes a late success for none: a disk is well again when it answers in time.
 func (m *Monitor) probe(ctx context.Context, ticks <-chan time.Time) {
+	var probing sync.WaitGroup
+	defer probing.Wait()
 	done := make(chan error, 1)
-	go func() { done <- m.cfg.Probe() }()
+	probing.Go(func() { done <- m.cfg.Probe() })
 	for waited := time.Duration(0); waited < m.cfg.Timeout; waited += interval {
 		select {
 		case <-ticks:
@@ -79,7 +82,6 @@ func (m *Monitor) probe(ctx context.Context, ticks <-chan time.Time) {
 		}
 	}
 	m.set(ctx, errs.Errorf(errs.Timeout, "the disk of %s hangs: a write has taken more than %v", m.cfg.Dir, m.cfg.Timeout))
-	<-done
 }
 
 func (m *Monitor) faultOf(err error) *errs.Error {

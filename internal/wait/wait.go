@@ -17,3 +17,21 @@ func For(ctx context.Context, d time.Duration) error {
 		return ctx.Err()
 	}
 }
+
+// While returns a context that ends when holds is false. That is asked after each interval, so
+// a quick call costs no goroutine. stop ends the context, and waits for holds.
+func While(ctx context.Context, interval time.Duration, holds func() bool) (_ context.Context, stop func()) {
+	ctx, cancel := context.WithCancel(ctx)
+	done := make(chan struct{})
+	timer := time.AfterFunc(interval, func() {
+		defer close(done)
+		defer cancel()
+		for holds() && For(ctx, interval) == nil {
+		}
+	})
+	return ctx, func() {
+		if cancel(); !timer.Stop() {
+			<-done
+		}
+	}
+}

@@ -46,3 +46,19 @@ func TestDoubling(t *testing.T) {
 		}
 	}
 }
+
+func TestWhile(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		began := time.Now()
+		ctx, stop := wait.While(t.Context(), time.Second, func() bool { return time.Since(began) < 2500*time.Millisecond })
+		defer stop()
+		if <-ctx.Done(); time.Since(began) != 3*time.Second {
+			t.Errorf("it ends after %v", time.Since(began))
+		}
+		ctx, stop = wait.While(t.Context(), time.Second, func() bool { t.Error("it asks after its stop"); return true })
+		if stop(); ctx.Err() == nil {
+			t.Error("it outlasts its stop")
+		}
+	})
+}

@@ -105,7 +105,7 @@ func (w *world) awaitReplaced(ctx context.Context, p *harness.Process, fault str
 	defer cancel()
 	if err := w.awaitStatus(bounded, "the disk of "+p.Name, func(st *client.Status) bool {
 		return slices.ContainsFunc(st.Workers, func(k client.WorkerStatus) bool {
-			return k.Address == p.Address("grpc") && k.State == "live" && k.Durable != nil && strings.Contains(k.Durable.Error, fault)
+			return k.Address == p.Address("grpc") && k.Durable != nil && strings.Contains(k.Durable.Error, fault)
 		})
 	}); err != nil {
 		return err

@@ -19,6 +19,13 @@ const (
 	probeTimeout = 8 * time.Second
 )
 
+// The severities of a disk's faults. Masters send them to each other.
+const (
+	nearlyFull = 1 + iota
+	full
+	unusable
+)
+
 func (n *Node) newMonitor() *diskprobe.Monitor {
 	return diskprobe.New(diskprobe.Config{
 		Dir: n.deps.Dir, Timeout: probeTimeout, Changed: n.diskChanged, Log: n.deps.Log,
@@ -53,14 +60,16 @@ func (n *Node) Suspended() error {
 // SuspendedCh delivers a value when a suspension has begun or ended. LeaderCh may be silent meanwhile.
 func (n *Node) SuspendedCh() <-chan struct{} { return n.suspensions }
 
-// DiskFault says that the disk hangs, fails or is nearly full; "" if all is well. It never waits.
-func (n *Node) DiskFault() string {
-	switch err := n.disk.Err(); {
-	case err != nil:
-		return err.Error()
-	case n.lowSpace.Load():
-		return "the disk of " + n.deps.Dir + " is full, or nearly so"
-	default:
-		return ""
+// DiskFault says what is wrong with the disk, and how bad that is; "" and 0 if all is well. It never waits.
+func (n *Node) DiskFault() (text string, severity uint32) {
+	if err := n.disk.Err(); err != nil {
+		return err.Error(), unusable
 	}
+	switch severity = n.shortage.Load(); severity {
+	case nearlyFull:
+		text = "the disk of " + n.deps.Dir + " is nearly full"
+	case full:
+		text = "the disk of " + n.deps.Dir + " is full"
+	}
+	return text, severity
 }

@@ -80,10 +80,11 @@ type Node struct {
 	conf  *raft.Config
 	raft  *raft.Raft // nil before Start
 
-	disk                *diskprobe.Monitor
-	suspended, lowSpace atomic.Bool
-	suspensions         chan struct{}
-	allocating          sync.Mutex // see diskFull
+	disk        *diskprobe.Monitor
+	suspended   atomic.Bool
+	shortage    atomic.Uint32 // of space: 0, nearlyFull or full
+	suspensions chan struct{}
+	allocating  sync.Mutex // see diskFull
 
 	verifyMu sync.Mutex
 	next     *verification // not begun yet

@@ -43,9 +43,9 @@ func (n *Node) reserveSpace(ctx context.Context, c await.Clock) {
 				n.deps.Log.LogAttrs(ctx, slog.LevelDebug, "reserve disk space for the master", slog.Any("error", err))
 			}
 		}
-		available, size := n.space()
-		if low := available < max(min(size/lowShare, lowBytes), minFreeBytes); !n.lowSpace.Swap(low) && low {
-			n.deps.Log.LogAttrs(ctx, slog.LevelWarn, "the disk is nearly full", slog.String("dir", n.deps.Dir), slog.Int64("available", available))
+		if now := n.measureShortage(); n.shortage.Swap(now) < now {
+			fault, _ := n.DiskFault()
+			n.deps.Log.LogAttrs(ctx, slog.LevelWarn, "free space for the master", slog.String("reason", fault))
 		}
 		if await.Sleep(ctx, c, spaceInterval) != nil {
 			return
@@ -78,6 +78,17 @@ func (n *Node) space() (available, size int64) {
 		return math.MaxInt64, 0 // whoever writes will find out
 	}
 	return int64(st.Bavail) * st.Bsize, int64(st.Blocks) * st.Bsize
+}
+
+func (n *Node) measureShortage() uint32 {
+	switch available, size := n.space(); {
+	case n.diskFull():
+		return full
+	case available < min(size/lowShare, lowBytes):
+		return nearlyFull
+	default:
+		return 0
+	}
 }
 
 // diskFull reports whether this process can write next to nothing more. Root may use some of

@@ -336,7 +336,7 @@ func (s *Service) awaitFollower(ctx context.Context, id string) (raft.Server, er
 	}
 }
 
-// follower returns the follower of an ID, or that which has applied most. It is
+// follower returns the follower of an ID, or of those with the best disks that which has applied most. It is
 // errs.Unavailable if it could not lead now.
 func (s *Service) follower(id string) (raft.Server, error) {
 	const op = "transfer leadership to"
@@ -350,22 +350,12 @@ func (s *Service) follower(id string) (raft.Server, error) {
 	if len(servers) == 0 {
 		return raft.Server{}, errs.E(errs.NotFound, op, id, errors.New("the group has no such voter"))
 	}
-	best := slices.MaxFunc(servers, func(x, y raft.Server) int { return cmp.Compare(s.appliedBy(x), s.appliedBy(y)) })
+	applied := func(v raft.Server) uint64 { a, _ := s.Announcements.Recent(string(v.ID)); return a.GetAppliedIndex() }
+	best := slices.MinFunc(servers, func(x, y raft.Server) int {
+		return cmp.Or(cmp.Compare(s.diskSeverity(x), s.diskSeverity(y)), cmp.Compare(applied(y), applied(x)))
+	})
 	if state := s.stateOf(best); state != masterFollower {
 		return raft.Server{}, errs.E(errs.Unavailable, op, string(best.ID), fmt.Errorf("it is %s", state))
 	}
 	return best, nil
-}
-
-// appliedBy returns how far a follower has applied the log, as far as it was
-// heard of lately: -1 if it was not, and 0 if its disk is bad.
-func (s *Service) appliedBy(v raft.Server) int64 {
-	if s.stateOf(v) != masterFollower {
-		return -1
-	}
-	a, _ := s.Announcements.Recent(string(v.ID))
-	if a.GetDiskFault() != "" {
-		return 0
-	}
-	return int64(a.GetAppliedIndex())
 }

@@ -88,10 +88,11 @@ func (s *Service) announceToOwnLeader(ctx context.Context) (address string, _ *a
 }
 
 func (s *Service) announceTo(ctx context.Context, addresses []string) (*api.AnnounceReply, error) {
+	fault, severity := s.Node.DiskFault()
 	in := &api.AnnounceRequest{
 		Id: s.Node.ID(), Grpc: s.Raft.GRPC, Http: s.Raft.HTTP, Raft: s.Node.Address(),
 		AppliedIndex: s.Raft.State().Index, Empty: !s.entered.Load(), Build: s.build(), Security: s.ownSecurity(), Damage: s.ownDamage(),
-		DiskFault: boundedText(s.Node.DiskFault()),
+		DiskFault: boundedText(fault), DiskSeverity: severity,
 	}
 	return askLeader(ctx, s.Peers, addresses, func(ctx context.Context, c api.GroupServiceClient) (*api.AnnounceReply, error) {
 		return c.Announce(ctx, in)

@@ -2,7 +2,10 @@ package group
 
 import (
 	"context"
+	"math"
 	"time"
+
+	"github.com/hashicorp/raft"
 
 	"millrace/api"
 )
@@ -10,14 +13,14 @@ import (
 // handOverPause is the least time between two tries of leaveBadDisk, each of which delays changes.
 const handOverPause = 10 * time.Second
 
-// leaveBadDisk lets another master lead if its disk is well, and this leader's is not. It reports whether it has tried.
+// leaveBadDisk lets another master lead if its disk is better than this leader's. It reports whether it has tried.
 func (s *Service) leaveBadDisk(ctx context.Context) bool {
-	fault := s.Node.DiskFault()
-	if fault == "" {
+	fault, severity := s.Node.DiskFault()
+	if severity == 0 {
 		return false
 	}
 	v, err := s.follower("")
-	if a, _ := s.Announcements.Recent(string(v.ID)); err != nil || a.GetDiskFault() != "" {
+	if err != nil || s.diskSeverity(v) >= severity {
 		return false
 	}
 	s.PrepareHandOver(ctx)
@@ -26,14 +29,24 @@ func (s *Service) leaveBadDisk(ctx context.Context) bool {
 	return true
 }
 
+// diskSeverity ranks a follower's disk, and a master that is no follower last.
+func (s *Service) diskSeverity(v raft.Server) uint32 {
+	if s.stateOf(v) != masterFollower {
+		return math.MaxUint32
+	}
+	a, _ := s.Announcements.Recent(string(v.ID))
+	return a.GetDiskSeverity()
+}
+
 // MasterDisks returns what is wrong with the masters' disks, by ID, as far as the leader has heard.
 func (s *Service) MasterDisks() map[string]string {
 	if !s.Raft.Leading() {
 		return s.told.Load().GetMasterDisks()
 	}
 	all := s.announced((*api.AnnounceRequest).GetDiskFault)
-	if delete(all, s.Node.ID()); s.Node.DiskFault() != "" {
-		all[s.Node.ID()] = boundedText(s.Node.DiskFault())
+	delete(all, s.Node.ID())
+	if fault, _ := s.Node.DiskFault(); fault != "" {
+		all[s.Node.ID()] = boundedText(fault)
 	}
 	return all
 }

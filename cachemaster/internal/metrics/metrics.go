@@ -73,7 +73,7 @@ type Sources struct {
 	OldImage  func() string            // see history.Guard.Evidence
 	Damage    func() damage.Report
 	Dir       string // the data directory
-	DiskFault func() string
+	DiskFault func() (text string, severity uint32)
 }
 
 // Register registers the metrics with reg, unless that is nil. from is called for each scrape.
@@ -122,7 +122,7 @@ func (c *collector) collect(ch chan<- prometheus.Metric) {
 	gauge(float64(c.Members.CountDuplicates()), "duplicate_workers", "Workers with whose ID a second process runs.")
 	gauge(float64(max(c.Damage().Found.Unix(), 0)), "damage_timestamp_seconds", "When this master last found its files or its state damaged; 0 if never.")
 	diskUp := 1.0
-	if c.DiskFault() != "" {
+	if fault, _ := c.DiskFault(); fault != "" {
 		diskUp = 0
 	}
 	gauge(diskUp, "directory_up", "0 while the disk of the data directory hangs, fails or is nearly full.", "dir", labelText(c.Dir))

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"time"
 
 	"google.golang.org/protobuf/proto"
 
@@ -15,6 +16,7 @@ import (
 	"millrace/cachemaster/tree"
 	"millrace/cachemaster/writeback"
 	"millrace/internal/errs"
+	"millrace/internal/wait"
 	"millrace/ufs"
 )
 
@@ -76,11 +78,20 @@ func (u uploads) Uncover(ctx context.Context, m fsm.Mount) error {
 	return u.s.Uncover(ctx, m)
 }
 
-func (u uploads) Live() (ids []string) {
-	for _, w := range u.s.Members.Live() {
-		ids = append(ids, w.ID)
+// Live leaves out the workers with bad disks, unless there are no others.
+func (u uploads) Live() []string {
+	var good, bad []string
+	for _, w := range u.s.cluster().Workers {
+		if w.Up {
+			good = append(good, w.ID)
+		} else if w.DiskFault != "" {
+			bad = append(bad, w.ID)
+		}
 	}
-	return ids
+	if len(good) == 0 {
+		return bad
+	}
+	return good
 }
 
 func (u uploads) Upload(ctx context.Context, r *api.UploadRequest) (*api.UploadReply, error) {
@@ -93,7 +104,19 @@ func (u uploads) Upload(ctx context.Context, r *api.UploadRequest) (*api.UploadR
 	if err != nil {
 		return nil, errs.E(errs.Invalid, "", "", err)
 	}
-	return api.NewUploadServiceClient(conn).Upload(ctx, r)
+	// A worker whose disk hangs keeps its connection.
+	watched, stop := wait.While(ctx, time.Second, func() bool { return u.mayFinish(live[i]) })
+	defer stop()
+	reply, err := api.NewUploadServiceClient(conn).Upload(watched, r)
+	if err != nil && watched.Err() != nil && ctx.Err() == nil {
+		err = errs.Errorf(errs.Unavailable, "it is lost, or its disk is out of service")
+	}
+	return reply, err
+}
+
+// mayFinish reports whether a worker would be chosen again, or is silent and not lost yet.
+func (u uploads) mayFinish(w members.Worker) bool {
+	return slices.Contains(u.Live(), w.ID) || !slices.Contains(u.s.Members.Live(), w) && slices.Contains(u.s.Members.Reachable(), w)
 }
 
 func (u uploads) Look(ctx context.Context, m fsm.Mount, p string, withDraft bool) (*api.StoredObject, error) {

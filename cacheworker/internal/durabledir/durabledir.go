@@ -94,11 +94,14 @@ func (d *Dir) probe() error {
 	if !d.cfg.Needed() {
 		return nil
 	}
-	err := diskprobe.Write(nearest(d.Folder()), unix.O_TMPFILE)
-	if errors.Is(err, errors.ErrUnsupported) {
-		err = diskprobe.Write(filepath.Join(d.Folder(), probeFile), os.O_CREATE)
+	for dir := d.Folder(); ; dir = filepath.Dir(dir) { // not nearest: a dead XFS fails even a stat
+		switch err := diskprobe.Write(dir, unix.O_TMPFILE); {
+		case errors.Is(err, errors.ErrUnsupported):
+			return diskprobe.Write(filepath.Join(d.Folder(), probeFile), os.O_CREATE)
+		case !errors.Is(err, fs.ErrNotExist) || dir == filepath.Dir(dir):
+			return err
+		}
 	}
-	return err
 }
 
 func (d *Dir) file() string { return filepath.Join(d.cfg.DataDir, placeFile) }
