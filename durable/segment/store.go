@@ -199,7 +199,7 @@ func (s *Store) Remove(ids ...uint64) (gone []uint64, failed error) {
 	return gone, failed
 }
 
-// DiskError is the cause of an error of the disk itself, such as EIO.
+// DiskError is the cause of an error of the disk itself, such as EIO or a file that has gone.
 type DiskError string
 
 func (e DiskError) Error() string { return string(e) }
@@ -217,7 +217,7 @@ func diskError(op, name string, err error) error {
 	case errors.Is(err, syscall.ENOSPC), errors.Is(err, syscall.EDQUOT):
 		return errs.E(errs.NoSpace, op, name, err).WithHint("remove files, or add a worker")
 	case errors.Is(err, fs.ErrNotExist), errors.Is(err, io.EOF):
-		return errs.E(errs.Corrupt, op, name, errors.New("it is missing or empty")).WithHint("is the disk of worker.durable_dir mounted?")
+		return errs.E(errs.Corrupt, op, name, DiskError("it is missing or empty")).WithHint("is the disk of worker.durable_dir mounted?")
 	default:
 		return errs.E(errs.Unknown, op, name, DiskError(err.Error())).WithHint("check worker.durable_dir and its disk")
 	}

@@ -3,7 +3,11 @@ package cluster
 import (
 	"errors"
 	"fmt"
+	"os"
+	"path/filepath"
 	"testing"
+
+	"golang.org/x/sys/unix"
 
 	"millrace/client"
 	"millrace/internal/must"
@@ -72,11 +76,25 @@ func TestOnlyMastersDiskHangs(t *testing.T) {
 	r.verify(t)
 }
 
-// Root cannot use all blocks that ext4 calls free.
+// fillNearly leaves 1.5 MiB of a file system.
+func fillNearly(t *testing.T, dir string) {
+	t.Helper()
+	f, err := os.Create(filepath.Join(dir, "filler"))
+	must.OK(t, err)
+	var st unix.Statfs_t
+	must.OK(t, unix.Statfs(dir, &st))
+	must.OK(t, errors.Join(unix.Fallocate(int(f.Fd()), 0, 0, int64(st.Bavail)*st.Bsize-3<<19), f.Close()))
+}
+
+// A disk that is nearly full is better than a full one. Root cannot use all blocks that ext4 calls free.
 func TestLeadersDiskFills(t *testing.T) {
 	t.Parallel()
 	r, images := startOnMasterDisks(t, 3)
 	old := r.leader(t)
+	for _, p := range r.Followers(old) {
+		fillNearly(t, images[p].Dir)
+		awaitDirectoryUp(t, p, 0)
+	}
 	free, err := images[old].Fill()
 	must.OK(t, err)
 	must.OK(t, harness.Until(bounded(t), func() error {
@@ -85,7 +103,7 @@ func TestLeadersDiskFills(t *testing.T) {
 		}
 		return nil
 	}))
-	r.awaitComplaint(t, "disk of master "+old.Name, old.DataDir()+" is full")
+	r.awaitComplaint(t, "disk of master "+old.Name, old.DataDir()+" is full", "is nearly full")
 	r.put(t, r.on(t, 0), "/scratch/file", 1000)
 	must.OK(t, free())
 	awaitDirectoryUp(t, old, 1)
@@ -122,6 +140,16 @@ func TestWorkersDiskDies(t *testing.T) {
 	r.verify(t)
 }
 
+func TestOpenFilesOutliveTheDiskOfTheirPrimary(t *testing.T) {
+	testmode.Long(t)
+	testenv.Require(t, testenv.Mounts)
+	t.Parallel()
+	r := startReplicated(t, 1, 4, nil)
+	image := r.ownDisk(t, r.Workers()[0], 1<<30)
+	r.outliveInMount(t, func() { must.OK(t, image.Cut()) })
+	r.verify(t)
+}
+
 func TestWorkersDiskHangs(t *testing.T) {
 	testmode.Long(t)
 	t.Parallel()
@@ -148,8 +176,10 @@ func TestOnlyCopyOnADiskThatHangs(t *testing.T) {
 	image := r.ownDisk(t, p, 256<<20)
 	r.put(t, r.on(t, 0), "/scratch/file", ownSegment)
 	must.OK(t, image.Hang(t.Context()))
-	r.awaitComplaint(t, "hangs")
 	must.OK(t, harness.Until(bounded(t), func() error {
+		if r.stored(t, r.Workers()[1]) < ownSegment {
+			return errors.New("the other worker has no copy")
+		}
 		if n := r.metric(t, "unavailable_bytes"); n > 0 {
 			return fmt.Errorf("%v bytes are unavailable", n)
 		}
