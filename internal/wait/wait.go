@@ -26,7 +26,10 @@ func While(ctx context.Context, interval time.Duration, holds func() bool) (_ co
 	timer := time.AfterFunc(interval, func() {
 		defer close(done)
 		defer cancel()
-		for holds() && For(ctx, interval) == nil {
+		for holds() {
+			if For(ctx, interval) != nil {
+				return
+			}
 		}
 	})
 	return ctx, func() {
