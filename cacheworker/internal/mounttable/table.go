@@ -3,6 +3,7 @@
 //
 // Invariants:
 //   - The table's version only grows.
+//   - No lookup waits for the disk.
 //   - An under-store is opened at its first use, and closed when its mount has been removed or
 //     changed and its last user has left.
 //   - The pages of a removed mount are evicted first, and are dropped after a grace period, by
@@ -50,6 +51,9 @@ type Table struct {
 	cfg      Config
 	removed  *removedMounts
 	retiring sync.WaitGroup
+
+	// changing is held while the table is saved. A change of the fields below needs both locks, this one first.
+	changing sync.Mutex
 
 	mu     sync.Mutex
 	closed bool
@@ -174,11 +178,20 @@ func (t *Table) Window(id uint64) *admit.Window {
 // Apply adopts and saves a newer table, and retires the mounts that it removes or changes.
 // It ignores an older one.
 func (t *Table) Apply(table *api.Mounts) error {
-	t.mu.Lock()
-	defer t.mu.Unlock()
+	t.changing.Lock()
+	defer t.changing.Unlock()
 	if t.closed || table.GetVersion() <= t.table.GetVersion() {
 		return nil
 	}
+	if err := t.save(table); err != nil {
+		return err
+	}
+	t.adopt(table)
+	t.cfg.Log.Info("took the mount table", "version", table.GetVersion(), "mounts", len(table.GetMounts()))
+	return nil
+}
+
+func (t *Table) save(table *api.Mounts) error {
 	b, err := protojson.Marshal(table)
 	if err != nil {
 		return errs.Wrap(err, "encode mount table", "")
@@ -194,6 +207,12 @@ func (t *Table) Apply(table *api.Mounts) error {
 	if err := t.removed.remove(back...); err != nil {
 		t.cfg.Log.Warn("noting that a removed mount is bound again", "err", err) // the table says so as well
 	}
+	return nil
+}
+
+func (t *Table) adopt(table *api.Mounts) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
 	mounts := make(map[uint64]*Mount, len(table.GetMounts()))
 	for _, spec := range table.GetMounts() {
 		old := t.mounts[spec.GetId()]
@@ -215,12 +234,10 @@ func (t *Table) Apply(table *api.Mounts) error {
 	if changed { // the new options may forbid descriptors
 		t.cfg.Cache.RecallAll()
 	}
-	t.cfg.Log.Info("took the mount table", "version", table.GetVersion(), "mounts", len(mounts))
-	return nil
 }
 
 // differences returns the mounts that a newer table removes, and the removed ones that it
-// binds again. mu is held.
+// binds again. changing is held.
 func (t *Table) differences(table *api.Mounts) (gone, back []uint64) {
 	bound := make(map[uint64]bool, len(table.GetMounts()))
 	for _, m := range table.GetMounts() {
@@ -257,8 +274,8 @@ func (t *Table) retire(id uint64, m *Mount) {
 
 // Resume lets the pages expire of the mounts that an earlier run removed.
 func (t *Table) Resume() {
-	t.mu.Lock()
-	defer t.mu.Unlock()
+	t.changing.Lock()
+	defer t.changing.Unlock()
 	for _, id := range t.removed.list() {
 		if !t.closed && t.mounts[id] == nil {
 			t.retiring.Go(func() { t.removed.expire(id, t.removed.since) })
@@ -311,6 +328,8 @@ func (t *Table) Use(ctx context.Context, id uint64) (m *Mount, release func(), e
 
 // Close retires all mounts but keeps their pages. Use fails from then on.
 func (t *Table) Close() {
+	t.changing.Lock()
+	defer t.changing.Unlock()
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if !t.closed {

@@ -15,6 +15,7 @@ import (
 
 	"millrace/api"
 	"millrace/internal/errs"
+	"millrace/internal/must"
 	"millrace/ufs"
 )
 
@@ -209,4 +210,32 @@ func FuzzLoadMounts(f *testing.F) {
 			t.Errorf("what was kept is read back as %v, want %v", again.table, next)
 		}
 	})
+}
+
+func TestLookupsDoNotWaitForTheDisk(t *testing.T) {
+	table := newTestTable(t, t.TempDir(), newFakeStore(), make(chan uint64, 1))
+	defer closeAndWait(table)
+	must.OK(t, table.Apply(&api.Mounts{Version: 1, Mounts: []*api.UFSMount{{Id: 1, Uri: "fake://a"}}}))
+
+	table.removed.mu.Lock() // as during a write of its file
+	resume := sync.OnceFunc(table.removed.mu.Unlock)
+	defer resume()
+	applied := make(chan error, 1)
+	go func() { applied <- table.Apply(&api.Mounts{Version: 2}) }()
+	must.Eventually(t, "the change begins", func() bool {
+		idle := table.changing.TryLock()
+		if idle {
+			table.changing.Unlock()
+		}
+		return !idle
+	})
+	_, release, err := table.Use(t.Context(), 1)
+	must.OK(t, err)
+	release()
+
+	resume()
+	must.OK(t, <-applied)
+	if table.Known(1) {
+		t.Error("the removed mount is known")
+	}
 }
