@@ -3,6 +3,7 @@ package daemon
 import (
 	"context"
 	"net"
+	"syscall"
 	"time"
 )
 
@@ -14,9 +15,21 @@ func Release(ctx context.Context, l net.Listener) error {
 	dialer := net.Dialer{Timeout: time.Second}
 	if near, err := dialer.DialContext(ctx, "tcp", l.Addr().String()); err == nil {
 		if far, err := l.Accept(); err == nil {
+			shutDown(far)
 			far.Close()
 		}
 		near.Close()
 	}
+	shutDown(l)
 	return l.Close()
+}
+
+// shutDown ends a socket for all who hold it. Closing is not enough: a child that another
+// goroutine is starting has a copy of each descriptor until its exec is complete.
+func shutDown(socket any) {
+	if conn, ok := socket.(syscall.Conn); ok {
+		if raw, err := conn.SyscallConn(); err == nil {
+			_ = raw.Control(func(fd uintptr) { _ = syscall.Shutdown(int(fd), syscall.SHUT_RDWR) })
+		}
+	}
 }

@@ -10,7 +10,7 @@ import (
 )
 
 // TestRelease: the port stays bound, which is what keeps the kernel from choosing it, and
-// Listen can have it again.
+// Listen can have it again, even while a child that is being started holds the listener.
 func TestRelease(t *testing.T) {
 	e := daemon.Endpoint{Network: "tcp", Address: "127.0.0.1:0"}
 	for range 2 {
@@ -18,6 +18,11 @@ func TestRelease(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+		inherited, err := l.(*net.TCPListener).File()
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() { _ = inherited.Close() })
 		if err := daemon.Release(t.Context(), l); err != nil {
 			t.Fatal(err)
 		}
