@@ -2,7 +2,6 @@ package testenv
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -62,8 +61,13 @@ func LaunchS3(ctx context.Context, dir string, options ...string) (*S3Process, e
 	if err := os.MkdirAll(data, 0o700); err != nil {
 		return nil, err
 	}
-	srv := newS3()
-	args := []string{"--port", loopback(0), "--region", srv.Region, "--keep-alive", "--quiet"}
+	ports, err := freePorts(ctx, 1)
+	if err != nil {
+		return nil, err
+	}
+	srv, address := newS3(), loopback(ports[0])
+	srv.Endpoint = "http://" + address
+	args := []string{"--port", address, "--region", srv.Region, "--keep-alive", "--quiet"}
 	args = append(append(args, options...), "posix")
 	if !hasXattrs(data) {
 		meta := filepath.Join(dir, "meta")
@@ -102,31 +106,13 @@ func (p *S3Process) BucketDir(bucket string) string { return filepath.Join(p.dat
 // PID returns the server's process ID.
 func (p *S3Process) PID() int { return p.process.PID() }
 
+// awaitReady returns when the server accepts its keys, which no other server has.
 func (p *S3Process) awaitReady(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, startLimit)
 	defer cancel()
-	err := p.process.until(ctx, "listening", func(context.Context) (bool, error) {
-		port, err := listenPort(p.PID())
-		if err != nil && !errors.Is(err, os.ErrNotExist) {
-			return false, err
-		}
-		p.Endpoint = "http://" + loopback(port)
-		return port != 0, nil
-	})
-	if err != nil {
-		return err
-	}
-	transport := &http.Transport{DisableKeepAlives: true}
 	return p.process.until(ctx, "answering", func(ctx context.Context) (bool, error) {
-		req, err := http.NewRequestWithContext(ctx, http.MethodGet, p.Endpoint, http.NoBody)
-		if err != nil {
-			return false, err
-		}
-		resp, err := transport.RoundTrip(req)
-		if err != nil {
-			return false, nil //nolint:nilerr // not yet; the process and ctx bound the wait
-		}
-		return true, resp.Body.Close()
+		_, err := p.Client().ListBuckets(ctx, nil, func(o *s3.Options) { o.Retryer = aws.NopRetryer{} })
+		return err == nil, nil
 	})
 }
 

@@ -5,14 +5,11 @@ import (
 	"crypto/rand"
 	"encoding/base64"
 	"fmt"
-	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
-
-	"millrace/internal/daemon"
 )
 
 // KMSKey is the name of the key that the server of StartMinIO has for SSE-KMS.
@@ -93,21 +90,6 @@ func forTest(tb testing.TB, launch func(ctx context.Context, dir string) (*S3Pro
 
 func newS3() *S3 {
 	return &S3{AccessKey: "MR" + rand.Text(), SecretKey: rand.Text() + rand.Text(), Region: "us-east-1"}
-}
-
-func freePorts(ctx context.Context, n int) ([]int, error) {
-	ports := make([]int, n)
-	for i := range ports {
-		l, err := new(net.ListenConfig).Listen(ctx, "tcp", loopback(0))
-		if err == nil {
-			err = daemon.Release(ctx, l)
-		}
-		if err != nil {
-			return nil, err
-		}
-		ports[i] = l.Addr().(*net.TCPAddr).Port //nolint:forcetypeassert // it is TCP
-	}
-	return ports, nil
 }
 
 // serve starts a server, and returns when it stores objects.

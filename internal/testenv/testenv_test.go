@@ -6,13 +6,16 @@ import (
 	"io"
 	"net"
 	"net/http"
-	"os"
+	"net/http/httptest"
 	"testing"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/service/s3"
 	"github.com/google/go-cmp/cmp"
 	"go.uber.org/goleak"
+	"golang.org/x/sys/unix"
+
+	"millrace/internal/must"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -41,9 +44,25 @@ func TestServerServesAndStops(t *testing.T) {
 	if err := p.Stop(); err != nil {
 		t.Errorf("stop: %v", err)
 	}
-	if _, err := listenPort(pid); !errors.Is(err, os.ErrNotExist) {
+	if err := unix.Kill(pid, 0); !errors.Is(err, unix.ESRCH) {
 		t.Errorf("after Stop the process is still there: %v", err)
 	}
+}
+
+// A child holds the listeners of its parent until its exec is complete, which can be after
+// its start has returned. Here it keeps one for good.
+func TestServerIsNotMistakenForAnInheritedListener(t *testing.T) {
+	other := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		t.Errorf("another server got %s %s", r.Method, r.URL)
+		http.NotFound(w, r)
+	}))
+	defer other.Close()
+	raw, err := other.Listener.(*net.TCPListener).SyscallConn()
+	must.OK(t, err)
+	must.OK(t, raw.Control(func(fd uintptr) { _, err = unix.FcntlInt(fd, unix.F_SETFD, 0) }))
+	must.OK(t, err)
+
+	StartS3(t).Bucket(t, "data")
 }
 
 func TestLaunchWithoutBinary(t *testing.T) {
@@ -188,20 +207,5 @@ func TestRequired(t *testing.T) {
 		if got := required(tc.list, S3Server); got != tc.want {
 			t.Errorf("required(%q) = %v", tc.list, got)
 		}
-	}
-}
-
-func TestFindListener(t *testing.T) {
-	l, err := new(net.ListenConfig).Listen(t.Context(), "tcp", loopback(0))
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer l.Close()
-	port, err := listenPort(os.Getpid())
-	if err != nil {
-		t.Fatal(err)
-	}
-	if got := l.Addr().String(); got != loopback(port) {
-		t.Errorf("found %s, want %s", loopback(port), got)
 	}
 }
