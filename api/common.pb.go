@@ -2168,8 +2168,9 @@ func (x *DraftRef) GetSaved() uint64 {
 type WorkerWrites struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Drafts        int64                  `protobuf:"varint,1,opt,name=drafts,proto3" json:"drafts,omitempty"`
-	Accepting     bool                   `protobuf:"varint,2,opt,name=accepting,proto3" json:"accepting,omitempty"`                 // it knows of no drain, so more may come
-	DiskFault     string                 `protobuf:"bytes,3,opt,name=disk_fault,json=diskFault,proto3" json:"disk_fault,omitempty"` // the disk of its durable_dir hangs or fails; empty if it works
+	Accepting     bool                   `protobuf:"varint,2,opt,name=accepting,proto3" json:"accepting,omitempty"`                  // it knows of no drain, so more may come
+	DiskFault     string                 `protobuf:"bytes,3,opt,name=disk_fault,json=diskFault,proto3" json:"disk_fault,omitempty"`  // one of its disks for replicas hangs, or all fail; else empty
+	HandsOver     bool                   `protobuf:"varint,4,opt,name=hands_over,json=handsOver,proto3" json:"hands_over,omitempty"` // those disks are full, and another worker's are not
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2223,6 +2224,13 @@ func (x *WorkerWrites) GetDiskFault() string {
 		return x.DiskFault
 	}
 	return ""
+}
+
+func (x *WorkerWrites) GetHandsOver() bool {
+	if x != nil {
+		return x.HandsOver
+	}
+	return false
 }
 
 var File_common_proto protoreflect.FileDescriptor
@@ -2468,12 +2476,14 @@ const file_common_proto_rawDesc = "" +
 	"\x04slot\x18\x01 \x01(\tR\x04slot\x12\x1a\n" +
 	"\bsequence\x18\x02 \x01(\x04R\bsequence\x12\x18\n" +
 	"\aattempt\x18\x03 \x01(\x04R\aattempt\x12\x14\n" +
-	"\x05saved\x18\x04 \x01(\x04R\x05saved\"c\n" +
+	"\x05saved\x18\x04 \x01(\x04R\x05saved\"\x82\x01\n" +
 	"\fWorkerWrites\x12\x16\n" +
 	"\x06drafts\x18\x01 \x01(\x03R\x06drafts\x12\x1c\n" +
 	"\taccepting\x18\x02 \x01(\bR\taccepting\x12\x1d\n" +
 	"\n" +
-	"disk_fault\x18\x03 \x01(\tR\tdiskFault*L\n" +
+	"disk_fault\x18\x03 \x01(\tR\tdiskFault\x12\x1d\n" +
+	"\n" +
+	"hands_over\x18\x04 \x01(\bR\thandsOver*L\n" +
 	"\bFileType\x12\x19\n" +
 	"\x15FILE_TYPE_UNSPECIFIED\x10\x00\x12\x12\n" +
 	"\x0eFILE_TYPE_FILE\x10\x01\x12\x11\n" +

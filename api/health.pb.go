@@ -33,6 +33,7 @@ type NativeHealth struct {
 	ScrubbedBytes   int64 `protobuf:"varint,6,opt,name=scrubbed_bytes,json=scrubbedBytes,proto3" json:"scrubbed_bytes,omitempty"`
 	DamagedReplicas int64 `protobuf:"varint,7,opt,name=damaged_replicas,json=damagedReplicas,proto3" json:"damaged_replicas,omitempty"` // that were found
 	EncodedBytes    int64 `protobuf:"varint,8,opt,name=encoded_bytes,json=encodedBytes,proto3" json:"encoded_bytes,omitempty"`
+	RebalancedBytes int64 `protobuf:"varint,9,opt,name=rebalanced_bytes,json=rebalancedBytes,proto3" json:"rebalanced_bytes,omitempty"`
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -119,6 +120,13 @@ func (x *NativeHealth) GetDamagedReplicas() int64 {
 func (x *NativeHealth) GetEncodedBytes() int64 {
 	if x != nil {
 		return x.EncodedBytes
+	}
+	return 0
+}
+
+func (x *NativeHealth) GetRebalancedBytes() int64 {
+	if x != nil {
+		return x.RebalancedBytes
 	}
 	return 0
 }
@@ -410,11 +418,13 @@ type WorkerReplicas struct {
 	Domain        string                 `protobuf:"bytes,2,opt,name=domain,proto3" json:"domain,omitempty"`
 	Replicas      int64                  `protobuf:"varint,3,opt,name=replicas,proto3" json:"replicas,omitempty"`
 	Bytes         int64                  `protobuf:"varint,4,opt,name=bytes,proto3" json:"bytes,omitempty"`
-	FreeBytes     int64                  `protobuf:"varint,5,opt,name=free_bytes,json=freeBytes,proto3" json:"free_bytes,omitempty"`       // as it last reported
-	Unfit         string                 `protobuf:"bytes,6,opt,name=unfit,proto3" json:"unfit,omitempty"`                                 // why it takes no replicas, if it has said so
-	Full          bool                   `protobuf:"varint,7,opt,name=full,proto3" json:"full,omitempty"`                                  // it has reported too little space for another replica
-	Draining      bool                   `protobuf:"varint,8,opt,name=draining,proto3" json:"draining,omitempty"`                          // when the survey began. A drain is done when this is set and replicas is 0
-	BadReplicas   int64                  `protobuf:"varint,9,opt,name=bad_replicas,json=badReplicas,proto3" json:"bad_replicas,omitempty"` // that are missing, short or damaged, and not replaced yet
+	FreeBytes     int64                  `protobuf:"varint,5,opt,name=free_bytes,json=freeBytes,proto3" json:"free_bytes,omitempty"`              // as it last reported
+	Unfit         string                 `protobuf:"bytes,6,opt,name=unfit,proto3" json:"unfit,omitempty"`                                        // why it takes no replicas, if it has said so
+	Full          bool                   `protobuf:"varint,7,opt,name=full,proto3" json:"full,omitempty"`                                         // it has reported too little space for another replica
+	Draining      bool                   `protobuf:"varint,8,opt,name=draining,proto3" json:"draining,omitempty"`                                 // when the survey began. A drain is done when this is set and replicas is 0
+	BadReplicas   int64                  `protobuf:"varint,9,opt,name=bad_replicas,json=badReplicas,proto3" json:"bad_replicas,omitempty"`        // that are missing, short or damaged, and not replaced yet
+	BadDisks      string                 `protobuf:"bytes,10,opt,name=bad_disks,json=badDisks,proto3" json:"bad_disks,omitempty"`                 // as in DiskReport
+	CapacityBytes int64                  `protobuf:"varint,11,opt,name=capacity_bytes,json=capacityBytes,proto3" json:"capacity_bytes,omitempty"` // likewise
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -512,11 +522,25 @@ func (x *WorkerReplicas) GetBadReplicas() int64 {
 	return 0
 }
 
+func (x *WorkerReplicas) GetBadDisks() string {
+	if x != nil {
+		return x.BadDisks
+	}
+	return ""
+}
+
+func (x *WorkerReplicas) GetCapacityBytes() int64 {
+	if x != nil {
+		return x.CapacityBytes
+	}
+	return 0
+}
+
 var File_health_proto protoreflect.FileDescriptor
 
 const file_health_proto_rawDesc = "" +
 	"\n" +
-	"\fhealth.proto\x12\vmillrace.v1\"\xe2\x02\n" +
+	"\fhealth.proto\x12\vmillrace.v1\"\x8d\x03\n" +
 	"\fNativeHealth\x12\x1f\n" +
 	"\vsurveyed_ms\x18\x01 \x01(\x03R\n" +
 	"surveyedMs\x123\n" +
@@ -526,7 +550,8 @@ const file_health_proto_rawDesc = "" +
 	"\x0fcompacted_bytes\x18\x05 \x01(\x03R\x0ecompactedBytes\x12%\n" +
 	"\x0escrubbed_bytes\x18\x06 \x01(\x03R\rscrubbedBytes\x12)\n" +
 	"\x10damaged_replicas\x18\a \x01(\x03R\x0fdamagedReplicas\x12#\n" +
-	"\rencoded_bytes\x18\b \x01(\x03R\fencodedBytes\"\xa6\x04\n" +
+	"\rencoded_bytes\x18\b \x01(\x03R\fencodedBytes\x12)\n" +
+	"\x10rebalanced_bytes\x18\t \x01(\x03R\x0frebalancedBytes\"\xa6\x04\n" +
 	"\fVolumeHealth\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\fR\x04path\x12\x16\n" +
 	"\x06copies\x18\x02 \x01(\rR\x06copies\x12\x18\n" +
@@ -559,7 +584,7 @@ const file_health_proto_rawDesc = "" +
 	"\ruploaded_keys\x18\b \x01(\x03R\fuploadedKeys\x12%\n" +
 	"\x0euploaded_bytes\x18\t \x01(\x03R\ruploadedBytes\x12'\n" +
 	"\x0ffailed_attempts\x18\n" +
-	" \x01(\x03R\x0efailedAttempts\"\xfa\x01\n" +
+	" \x01(\x03R\x0efailedAttempts\"\xbe\x02\n" +
 	"\x0eWorkerReplicas\x12\x16\n" +
 	"\x06worker\x18\x01 \x01(\tR\x06worker\x12\x16\n" +
 	"\x06domain\x18\x02 \x01(\tR\x06domain\x12\x1a\n" +
@@ -570,7 +595,10 @@ const file_health_proto_rawDesc = "" +
 	"\x05unfit\x18\x06 \x01(\tR\x05unfit\x12\x12\n" +
 	"\x04full\x18\a \x01(\bR\x04full\x12\x1a\n" +
 	"\bdraining\x18\b \x01(\bR\bdraining\x12!\n" +
-	"\fbad_replicas\x18\t \x01(\x03R\vbadReplicasB\x0eZ\fmillrace/apib\x06proto3"
+	"\fbad_replicas\x18\t \x01(\x03R\vbadReplicas\x12\x1b\n" +
+	"\tbad_disks\x18\n" +
+	" \x01(\tR\bbadDisks\x12%\n" +
+	"\x0ecapacity_bytes\x18\v \x01(\x03R\rcapacityBytesB\x0eZ\fmillrace/apib\x06proto3"
 
 var (
 	file_health_proto_rawDescOnce sync.Once

@@ -1120,11 +1120,13 @@ type DiskReport struct {
 	// then looks which replicas it still has.
 	Epoch         uint64   `protobuf:"fixed64,1,opt,name=epoch,proto3" json:"epoch,omitempty"`
 	FreeBytes     int64    `protobuf:"varint,2,opt,name=free_bytes,json=freeBytes,proto3" json:"free_bytes,omitempty"`
-	Unfit         string   `protobuf:"bytes,3,opt,name=unfit,proto3" json:"unfit,omitempty"`                                // why it takes no replicas; empty if it does
-	Unreadable    []uint64 `protobuf:"varint,4,rep,packed,name=unreadable,proto3" json:"unreadable,omitempty"`              // replicas that have failed a read since the last report
-	Writing       []uint64 `protobuf:"varint,5,rep,packed,name=writing,proto3" json:"writing,omitempty"`                    // the volumes of which it has drafts
-	OutOfSpace    bool     `protobuf:"varint,6,opt,name=out_of_space,json=outOfSpace,proto3" json:"out_of_space,omitempty"` // a writer waits for space, here or on other workers
-	Outgrown      []uint64 `protobuf:"varint,7,rep,packed,name=outgrown,proto3" json:"outgrown,omitempty"`                  // inodes that are being staged, and so do not need their segments
+	Unfit         string   `protobuf:"bytes,3,opt,name=unfit,proto3" json:"unfit,omitempty"`                                       // why it takes no replicas; empty if it does
+	Unreadable    []uint64 `protobuf:"varint,4,rep,packed,name=unreadable,proto3" json:"unreadable,omitempty"`                     // replicas that have failed a read since the last report
+	Writing       []uint64 `protobuf:"varint,5,rep,packed,name=writing,proto3" json:"writing,omitempty"`                           // the volumes of which it has drafts
+	OutOfSpace    bool     `protobuf:"varint,6,opt,name=out_of_space,json=outOfSpace,proto3" json:"out_of_space,omitempty"`        // a writer waits for space, here or on other workers
+	Outgrown      []uint64 `protobuf:"varint,7,rep,packed,name=outgrown,proto3" json:"outgrown,omitempty"`                         // inodes that are being staged, and so do not need their segments
+	CapacityBytes int64    `protobuf:"varint,8,opt,name=capacity_bytes,json=capacityBytes,proto3" json:"capacity_bytes,omitempty"` // its free space and all its replicas, also those that no file needs; 0 if not known yet
+	BadDisks      string   `protobuf:"bytes,9,opt,name=bad_disks,json=badDisks,proto3" json:"bad_disks,omitempty"`                 // why it does not use some of its disks, while it uses others
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1208,6 +1210,20 @@ func (x *DiskReport) GetOutgrown() []uint64 {
 	return nil
 }
 
+func (x *DiskReport) GetCapacityBytes() int64 {
+	if x != nil {
+		return x.CapacityBytes
+	}
+	return 0
+}
+
+func (x *DiskReport) GetBadDisks() string {
+	if x != nil {
+		return x.BadDisks
+	}
+	return ""
+}
+
 var File_replica_proto protoreflect.FileDescriptor
 
 const file_replica_proto_rawDesc = "" +
@@ -1289,7 +1305,7 @@ const file_replica_proto_rawDesc = "" +
 	"\x06worker\x18\x01 \x01(\tR\x06worker\x12.\n" +
 	"\x04from\x18\x02 \x01(\v2\x1a.millrace.v1.SegmentPlacesR\x04from\x12\x16\n" +
 	"\x06length\x18\x03 \x01(\x03R\x06length\x12)\n" +
-	"\x02to\x18\x04 \x03(\v2\x19.millrace.v1.ReplicaPlaceR\x02to\"\xcf\x01\n" +
+	"\x02to\x18\x04 \x03(\v2\x19.millrace.v1.ReplicaPlaceR\x02to\"\x93\x02\n" +
 	"\n" +
 	"DiskReport\x12\x14\n" +
 	"\x05epoch\x18\x01 \x01(\x06R\x05epoch\x12\x1d\n" +
@@ -1302,7 +1318,9 @@ const file_replica_proto_rawDesc = "" +
 	"\awriting\x18\x05 \x03(\x04R\awriting\x12 \n" +
 	"\fout_of_space\x18\x06 \x01(\bR\n" +
 	"outOfSpace\x12\x1a\n" +
-	"\boutgrown\x18\a \x03(\x04R\boutgrown2\x85\x05\n" +
+	"\boutgrown\x18\a \x03(\x04R\boutgrown\x12%\n" +
+	"\x0ecapacity_bytes\x18\b \x01(\x03R\rcapacityBytes\x12\x1b\n" +
+	"\tbad_disks\x18\t \x01(\tR\bbadDisks2\x85\x05\n" +
 	"\x0eReplicaService\x12K\n" +
 	"\tReplicate\x12\x1d.millrace.v1.ReplicateRequest\x1a\x1b.millrace.v1.ReplicateReply(\x010\x01\x12M\n" +
 	"\vReadExtents\x12\x1f.millrace.v1.ReadExtentsRequest\x1a\x1d.millrace.v1.ReadExtentsReply\x12M\n" +

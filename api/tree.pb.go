@@ -1099,13 +1099,15 @@ type RenewReply struct {
 	Truncations []*PendingTruncation   `protobuf:"bytes,7,rep,name=truncations,proto3" json:"truncations,omitempty"`
 	Recording   bool                   `protobuf:"varint,8,opt,name=recording,proto3" json:"recording,omitempty"` // as in DraftReply
 	// The others are for workers.
-	Tombstones    []uint64 `protobuf:"varint,2,rep,packed,name=tombstones,proto3" json:"tombstones,omitempty"` // replicas that it is to delete
-	Silent        []string `protobuf:"bytes,3,rep,name=silent,proto3" json:"silent,omitempty"`                 // workers that it is not to wait for
-	Layout        uint64   `protobuf:"fixed64,4,opt,name=layout,proto3" json:"layout,omitempty"`               // changes when new segments would be placed differently
-	Uploading     []uint64 `protobuf:"varint,5,rep,packed,name=uploading,proto3" json:"uploading,omitempty"`   // the volumes whose uploads succeed, and that take TreeCommit.staged
-	Freeing       bool     `protobuf:"varint,6,opt,name=freeing,proto3" json:"freeing,omitempty"`              // uploads are under way, or have just freed space
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Tombstones     []uint64 `protobuf:"varint,2,rep,packed,name=tombstones,proto3" json:"tombstones,omitempty"`                         // replicas that it is to delete
+	Silent         []string `protobuf:"bytes,3,rep,name=silent,proto3" json:"silent,omitempty"`                                         // workers that it is not to wait for
+	Layout         uint64   `protobuf:"fixed64,4,opt,name=layout,proto3" json:"layout,omitempty"`                                       // changes when new segments would be placed differently
+	Uploading      []uint64 `protobuf:"varint,5,rep,packed,name=uploading,proto3" json:"uploading,omitempty"`                           // the volumes whose uploads succeed, and that take TreeCommit.staged
+	Freeing        bool     `protobuf:"varint,6,opt,name=freeing,proto3" json:"freeing,omitempty"`                                      // uploads are under way, or have just freed space
+	FreeElsewhere  int64    `protobuf:"varint,9,opt,name=free_elsewhere,json=freeElsewhere,proto3" json:"free_elsewhere,omitempty"`     // the most free bytes of another worker that takes new replicas; 0 if there is none
+	SpaceUncertain bool     `protobuf:"varint,10,opt,name=space_uncertain,json=spaceUncertain,proto3" json:"space_uncertain,omitempty"` // a worker has not reported its space yet, or a move has just taken space twice
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *RenewReply) Reset() {
@@ -1190,6 +1192,20 @@ func (x *RenewReply) GetUploading() []uint64 {
 func (x *RenewReply) GetFreeing() bool {
 	if x != nil {
 		return x.Freeing
+	}
+	return false
+}
+
+func (x *RenewReply) GetFreeElsewhere() int64 {
+	if x != nil {
+		return x.FreeElsewhere
+	}
+	return 0
+}
+
+func (x *RenewReply) GetSpaceUncertain() bool {
+	if x != nil {
+		return x.SpaceUncertain
 	}
 	return false
 }
@@ -2019,7 +2035,7 @@ const file_tree_proto_rawDesc = "" +
 	"\fRenewRequest\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x12\n" +
 	"\x04open\x18\x02 \x03(\x04R\x04open\x12+\n" +
-	"\x04disk\x18\x03 \x01(\v2\x17.millrace.v1.DiskReportR\x04disk\"\x8e\x02\n" +
+	"\x04disk\x18\x03 \x01(\v2\x17.millrace.v1.DiskReportR\x04disk\"\xde\x02\n" +
 	"\n" +
 	"RenewReply\x12\x18\n" +
 	"\aexpired\x18\x01 \x01(\bR\aexpired\x12@\n" +
@@ -2031,7 +2047,10 @@ const file_tree_proto_rawDesc = "" +
 	"\x06silent\x18\x03 \x03(\tR\x06silent\x12\x16\n" +
 	"\x06layout\x18\x04 \x01(\x06R\x06layout\x12\x1c\n" +
 	"\tuploading\x18\x05 \x03(\x04R\tuploading\x12\x18\n" +
-	"\afreeing\x18\x06 \x01(\bR\afreeing\"k\n" +
+	"\afreeing\x18\x06 \x01(\bR\afreeing\x12%\n" +
+	"\x0efree_elsewhere\x18\t \x01(\x03R\rfreeElsewhere\x12'\n" +
+	"\x0fspace_uncertain\x18\n" +
+	" \x01(\bR\x0espaceUncertain\"k\n" +
 	"\x11PendingTruncation\x12\x16\n" +
 	"\x06volume\x18\x01 \x01(\x04R\x06volume\x12\x14\n" +
 	"\x05inode\x18\x02 \x01(\x04R\x05inode\x12\x0e\n" +

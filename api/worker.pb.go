@@ -1840,7 +1840,8 @@ func (*SegmentSpaceRequest) Descriptor() ([]byte, []int) {
 type SegmentSpaceReply struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	FreeBytes     int64                  `protobuf:"varint,1,opt,name=free_bytes,json=freeBytes,proto3" json:"free_bytes,omitempty"`
-	Disk          string                 `protobuf:"bytes,2,opt,name=disk,proto3" json:"disk,omitempty"` // equal for workers that share a file system
+	Disk          string                 `protobuf:"bytes,2,opt,name=disk,proto3" json:"disk,omitempty"`                                                                              // equal for workers that share a file system
+	Disks         map[string]int64       `protobuf:"bytes,3,rep,name=disks,proto3" json:"disks,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"` // free_bytes by file system, each named like disk. An older worker has only that one
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1887,6 +1888,13 @@ func (x *SegmentSpaceReply) GetDisk() string {
 		return x.Disk
 	}
 	return ""
+}
+
+func (x *SegmentSpaceReply) GetDisks() map[string]int64 {
+	if x != nil {
+		return x.Disks
+	}
+	return nil
 }
 
 var File_worker_proto protoreflect.FileDescriptor
@@ -2016,11 +2024,16 @@ const file_worker_proto_rawDesc = "" +
 	"\acurrent\x18\x01 \x03(\fR\acurrent\x12\x1a\n" +
 	"\boutdated\x18\x02 \x03(\fR\boutdated\"\x13\n" +
 	"\x11MarkVersionsReply\"\x15\n" +
-	"\x13SegmentSpaceRequest\"F\n" +
+	"\x13SegmentSpaceRequest\"\xc1\x01\n" +
 	"\x11SegmentSpaceReply\x12\x1d\n" +
 	"\n" +
 	"free_bytes\x18\x01 \x01(\x03R\tfreeBytes\x12\x12\n" +
-	"\x04disk\x18\x02 \x01(\tR\x04disk2\xd1\a\n" +
+	"\x04disk\x18\x02 \x01(\tR\x04disk\x12?\n" +
+	"\x05disks\x18\x03 \x03(\v2).millrace.v1.SegmentSpaceReply.DisksEntryR\x05disks\x1a8\n" +
+	"\n" +
+	"DisksEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x012\xd1\a\n" +
 	"\rWorkerService\x12?\n" +
 	"\vRunLoadTask\x12\x15.millrace.v1.LoadTask\x1a\x17.millrace.v1.LoadResult0\x01\x12J\n" +
 	"\n" +
@@ -2050,7 +2063,7 @@ func file_worker_proto_rawDescGZIP() []byte {
 	return file_worker_proto_rawDescData
 }
 
-var file_worker_proto_msgTypes = make([]protoimpl.MessageInfo, 33)
+var file_worker_proto_msgTypes = make([]protoimpl.MessageInfo, 34)
 var file_worker_proto_goTypes = []any{
 	(*LoadItem)(nil),            // 0: millrace.v1.LoadItem
 	(*LoadTask)(nil),            // 1: millrace.v1.LoadTask
@@ -2085,11 +2098,12 @@ var file_worker_proto_goTypes = []any{
 	(*MarkVersionsReply)(nil),   // 30: millrace.v1.MarkVersionsReply
 	(*SegmentSpaceRequest)(nil), // 31: millrace.v1.SegmentSpaceRequest
 	(*SegmentSpaceReply)(nil),   // 32: millrace.v1.SegmentSpaceReply
-	(*UFSTrouble)(nil),          // 33: millrace.v1.UFSTrouble
-	(*Tier)(nil),                // 34: millrace.v1.Tier
-	(*Counters)(nil),            // 35: millrace.v1.Counters
-	(*Rules)(nil),               // 36: millrace.v1.Rules
-	(*RuleStatus)(nil),          // 37: millrace.v1.RuleStatus
+	nil,                         // 33: millrace.v1.SegmentSpaceReply.DisksEntry
+	(*UFSTrouble)(nil),          // 34: millrace.v1.UFSTrouble
+	(*Tier)(nil),                // 35: millrace.v1.Tier
+	(*Counters)(nil),            // 36: millrace.v1.Counters
+	(*Rules)(nil),               // 37: millrace.v1.Rules
+	(*RuleStatus)(nil),          // 38: millrace.v1.RuleStatus
 }
 var file_worker_proto_depIdxs = []int32{
 	0,  // 0: millrace.v1.LoadTask.items:type_name -> millrace.v1.LoadItem
@@ -2099,44 +2113,45 @@ var file_worker_proto_depIdxs = []int32{
 	11, // 4: millrace.v1.CachedFile.blocks:type_name -> millrace.v1.CachedBlock
 	10, // 5: millrace.v1.CachedReply.files:type_name -> millrace.v1.CachedFile
 	16, // 6: millrace.v1.CheckMountsRequest.mounts:type_name -> millrace.v1.MountSample
-	33, // 7: millrace.v1.CheckMountsReply.troubles:type_name -> millrace.v1.UFSTrouble
-	34, // 8: millrace.v1.FiguresReply.tiers:type_name -> millrace.v1.Tier
-	35, // 9: millrace.v1.FiguresReply.counters:type_name -> millrace.v1.Counters
-	33, // 10: millrace.v1.FiguresReply.ufs_troubles:type_name -> millrace.v1.UFSTrouble
-	36, // 11: millrace.v1.ApplyRulesRequest.rules:type_name -> millrace.v1.Rules
-	37, // 12: millrace.v1.RuleUsageReply.rules:type_name -> millrace.v1.RuleStatus
+	34, // 7: millrace.v1.CheckMountsReply.troubles:type_name -> millrace.v1.UFSTrouble
+	35, // 8: millrace.v1.FiguresReply.tiers:type_name -> millrace.v1.Tier
+	36, // 9: millrace.v1.FiguresReply.counters:type_name -> millrace.v1.Counters
+	34, // 10: millrace.v1.FiguresReply.ufs_troubles:type_name -> millrace.v1.UFSTrouble
+	37, // 11: millrace.v1.ApplyRulesRequest.rules:type_name -> millrace.v1.Rules
+	38, // 12: millrace.v1.RuleUsageReply.rules:type_name -> millrace.v1.RuleStatus
 	28, // 13: millrace.v1.ListVersionsReply.files:type_name -> millrace.v1.FileVersions
-	1,  // 14: millrace.v1.WorkerService.RunLoadTask:input_type -> millrace.v1.LoadTask
-	4,  // 15: millrace.v1.WorkerService.LoadLosses:input_type -> millrace.v1.LoadLossesRequest
-	7,  // 16: millrace.v1.WorkerService.Drop:input_type -> millrace.v1.DropRequest
-	9,  // 17: millrace.v1.WorkerService.Cached:input_type -> millrace.v1.CachedRequest
-	13, // 18: millrace.v1.WorkerService.CachedUsage:input_type -> millrace.v1.CachedUsageRequest
-	15, // 19: millrace.v1.WorkerService.CheckMounts:input_type -> millrace.v1.CheckMountsRequest
-	31, // 20: millrace.v1.WorkerService.SegmentSpace:input_type -> millrace.v1.SegmentSpaceRequest
-	18, // 21: millrace.v1.WorkerService.Figures:input_type -> millrace.v1.FiguresRequest
-	20, // 22: millrace.v1.WorkerService.ApplyRules:input_type -> millrace.v1.ApplyRulesRequest
-	22, // 23: millrace.v1.WorkerService.RuleUsage:input_type -> millrace.v1.RuleUsageRequest
-	24, // 24: millrace.v1.WorkerService.PinnedUsage:input_type -> millrace.v1.PinnedUsageRequest
-	26, // 25: millrace.v1.WorkerService.ListVersions:input_type -> millrace.v1.ListVersionsRequest
-	29, // 26: millrace.v1.WorkerService.MarkVersions:input_type -> millrace.v1.MarkVersionsRequest
-	3,  // 27: millrace.v1.WorkerService.RunLoadTask:output_type -> millrace.v1.LoadResult
-	5,  // 28: millrace.v1.WorkerService.LoadLosses:output_type -> millrace.v1.LoadLossesReply
-	8,  // 29: millrace.v1.WorkerService.Drop:output_type -> millrace.v1.DropReply
-	12, // 30: millrace.v1.WorkerService.Cached:output_type -> millrace.v1.CachedReply
-	14, // 31: millrace.v1.WorkerService.CachedUsage:output_type -> millrace.v1.CachedUsageReply
-	17, // 32: millrace.v1.WorkerService.CheckMounts:output_type -> millrace.v1.CheckMountsReply
-	32, // 33: millrace.v1.WorkerService.SegmentSpace:output_type -> millrace.v1.SegmentSpaceReply
-	19, // 34: millrace.v1.WorkerService.Figures:output_type -> millrace.v1.FiguresReply
-	21, // 35: millrace.v1.WorkerService.ApplyRules:output_type -> millrace.v1.ApplyRulesReply
-	23, // 36: millrace.v1.WorkerService.RuleUsage:output_type -> millrace.v1.RuleUsageReply
-	25, // 37: millrace.v1.WorkerService.PinnedUsage:output_type -> millrace.v1.PinnedUsageReply
-	27, // 38: millrace.v1.WorkerService.ListVersions:output_type -> millrace.v1.ListVersionsReply
-	30, // 39: millrace.v1.WorkerService.MarkVersions:output_type -> millrace.v1.MarkVersionsReply
-	27, // [27:40] is the sub-list for method output_type
-	14, // [14:27] is the sub-list for method input_type
-	14, // [14:14] is the sub-list for extension type_name
-	14, // [14:14] is the sub-list for extension extendee
-	0,  // [0:14] is the sub-list for field type_name
+	33, // 14: millrace.v1.SegmentSpaceReply.disks:type_name -> millrace.v1.SegmentSpaceReply.DisksEntry
+	1,  // 15: millrace.v1.WorkerService.RunLoadTask:input_type -> millrace.v1.LoadTask
+	4,  // 16: millrace.v1.WorkerService.LoadLosses:input_type -> millrace.v1.LoadLossesRequest
+	7,  // 17: millrace.v1.WorkerService.Drop:input_type -> millrace.v1.DropRequest
+	9,  // 18: millrace.v1.WorkerService.Cached:input_type -> millrace.v1.CachedRequest
+	13, // 19: millrace.v1.WorkerService.CachedUsage:input_type -> millrace.v1.CachedUsageRequest
+	15, // 20: millrace.v1.WorkerService.CheckMounts:input_type -> millrace.v1.CheckMountsRequest
+	31, // 21: millrace.v1.WorkerService.SegmentSpace:input_type -> millrace.v1.SegmentSpaceRequest
+	18, // 22: millrace.v1.WorkerService.Figures:input_type -> millrace.v1.FiguresRequest
+	20, // 23: millrace.v1.WorkerService.ApplyRules:input_type -> millrace.v1.ApplyRulesRequest
+	22, // 24: millrace.v1.WorkerService.RuleUsage:input_type -> millrace.v1.RuleUsageRequest
+	24, // 25: millrace.v1.WorkerService.PinnedUsage:input_type -> millrace.v1.PinnedUsageRequest
+	26, // 26: millrace.v1.WorkerService.ListVersions:input_type -> millrace.v1.ListVersionsRequest
+	29, // 27: millrace.v1.WorkerService.MarkVersions:input_type -> millrace.v1.MarkVersionsRequest
+	3,  // 28: millrace.v1.WorkerService.RunLoadTask:output_type -> millrace.v1.LoadResult
+	5,  // 29: millrace.v1.WorkerService.LoadLosses:output_type -> millrace.v1.LoadLossesReply
+	8,  // 30: millrace.v1.WorkerService.Drop:output_type -> millrace.v1.DropReply
+	12, // 31: millrace.v1.WorkerService.Cached:output_type -> millrace.v1.CachedReply
+	14, // 32: millrace.v1.WorkerService.CachedUsage:output_type -> millrace.v1.CachedUsageReply
+	17, // 33: millrace.v1.WorkerService.CheckMounts:output_type -> millrace.v1.CheckMountsReply
+	32, // 34: millrace.v1.WorkerService.SegmentSpace:output_type -> millrace.v1.SegmentSpaceReply
+	19, // 35: millrace.v1.WorkerService.Figures:output_type -> millrace.v1.FiguresReply
+	21, // 36: millrace.v1.WorkerService.ApplyRules:output_type -> millrace.v1.ApplyRulesReply
+	23, // 37: millrace.v1.WorkerService.RuleUsage:output_type -> millrace.v1.RuleUsageReply
+	25, // 38: millrace.v1.WorkerService.PinnedUsage:output_type -> millrace.v1.PinnedUsageReply
+	27, // 39: millrace.v1.WorkerService.ListVersions:output_type -> millrace.v1.ListVersionsReply
+	30, // 40: millrace.v1.WorkerService.MarkVersions:output_type -> millrace.v1.MarkVersionsReply
+	28, // [28:41] is the sub-list for method output_type
+	15, // [15:28] is the sub-list for method input_type
+	15, // [15:15] is the sub-list for extension type_name
+	15, // [15:15] is the sub-list for extension extendee
+	0,  // [0:15] is the sub-list for field type_name
 }
 
 func init() { file_worker_proto_init() }
@@ -2152,7 +2167,7 @@ func file_worker_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_worker_proto_rawDesc), len(file_worker_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   33,
+			NumMessages:   34,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

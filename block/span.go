@@ -10,6 +10,9 @@ const (
 	MaxSegment = 64 << 20
 )
 
+// MinFreeSpace is the space for segments below which a disk counts as full, in bytes. It is more than one write.
+const MinFreeSpace = 2 << 20
+
 // Span says where an extent of a file lies in a segment: in records that follow each other
 // there. All of these but the last have Stride bytes, so the record of any byte can be computed.
 type Span struct {

@@ -1,6 +1,7 @@
 package cachemaster
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"net"
@@ -61,6 +62,10 @@ type Config struct {
 	// workers keep the bytes of the native files that it names, also if these are
 	// removed or overwritten. 0 frees them at once.
 	BackupKeep size.Duration `toml:"backup_keep"`
+	// RepairBandwidth is how many bytes per second one worker may send and receive,
+	// on average, for repairs, drains and rebalancing of native and write-back
+	// files. 0: no limit. The default is a fifth of a network of 10 Gb/s.
+	RepairBandwidth size.Bytes `toml:"repair_bandwidth"`
 
 	// SuspectAfter is how long a worker may be silent. A worker that has been
 	// silent for longer is a last resort.
@@ -152,6 +157,7 @@ func DefaultConfig() Config {
 		RaftSnapshotInterval:   size.Duration(10 * time.Second),
 		RaftTrailingEntries:    8192,
 		ApplyTimeout:           size.Duration(10 * time.Second),
+		RepairBandwidth:        256 * size.MiB,
 		BackupKeep:             size.Duration(24 * time.Hour),
 		SuspectAfter:           size.Duration(3 * time.Second),
 		LostAfter:              size.Duration(30 * time.Second),
@@ -187,6 +193,7 @@ func (c Config) Validate() error {
 		bounds.AtLeast("raft_snapshot_interval", c.RaftSnapshotInterval, ms),
 		bounds.AtLeast("apply_timeout", c.ApplyTimeout, ms),
 		bounds.Between("backup_keep", c.BackupKeep, 0, size.Duration(365*24*time.Hour)),
+		bounds.Between("repair_bandwidth", cmp.Or(c.RepairBandwidth, size.MiB), size.MiB, 1024*size.GiB),
 		bounds.AtLeast("suspect_after", c.SuspectAfter, ms),
 		bounds.AtLeast("hot_hold", c.HotHold, ms),
 		bounds.AtLeast("probe_timeout", c.ProbeTimeout, ms),

@@ -4,6 +4,8 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"path/filepath"
+	"slices"
 	"time"
 
 	"millrace/block"
@@ -87,6 +89,9 @@ type Config struct {
 	// after the worker. It is no cache: what is deleted there is lost. Empty is the
 	// folder segments in the data directory.
 	DurableDir string `toml:"durable_dir"`
+	// ExtraDurableDirs are further such directories, one on each of the host's other
+	// disks. If a disk fails, the worker continues with the others.
+	ExtraDurableDirs []string `toml:"extra_durable_dirs"`
 	// FailureDomain names what this worker may be lost together with, such as a
 	// rack. The copies of a native file go to different ones. Empty is its host.
 	FailureDomain string `toml:"failure_domain"`
@@ -115,6 +120,7 @@ func DefaultConfig() Config {
 		DrainTimeout:      size.Duration(5 * time.Second),
 		CongestionControl: "auto",
 		DescriptorUIDs:    []int{},
+		ExtraDurableDirs:  []string{},
 		UploadStall:       size.Duration(time.Minute),
 	}
 }
@@ -140,8 +146,20 @@ func (c Config) Validate() error {
 		bounds.Between("upload_stall", c.UploadStall, size.Duration(time.Second), size.Duration(time.Hour)),
 		blockio.ValidCongestionControl(c.CongestionControl),
 		c.validateUIDs(),
+		c.validateDurableDirs(),
 		bounds.Between("the length of failure_domain", len(c.FailureDomain), 0, maxFailureDomain),
 	)
+}
+
+func (c Config) validateDurableDirs() error {
+	seen := []string{filepath.Clean(c.DurableDir)}
+	for _, dir := range c.ExtraDurableDirs {
+		if dir == "" || slices.Contains(seen, filepath.Clean(dir)) {
+			return fmt.Errorf("extra_durable_dirs: %q is empty, or is named twice with durable_dir", dir)
+		}
+		seen = append(seen, filepath.Clean(dir))
+	}
+	return nil
 }
 
 func (c Config) validateUIDs() error {

@@ -40,9 +40,9 @@ func (w member) HeartbeatRequest() *api.HeartbeatRequest {
 		MountsVersion: w.mounts.Version(), PlacementEpoch: w.owners.Epoch(),
 		Hottest: w.heat.hottest(), Build: w.build(), UfsTroubles: w.ufsErrors(), RulesVersion: w.rules.version(),
 		Security: ownSecurity(w.deps.Security),
-		Writes:   &api.WorkerWrites{Accepting: w.owners.Share() > 0, Drafts: int64(w.writes.Drafts() + w.native.Drafts())},
+		Writes:   &api.WorkerWrites{Accepting: w.owners.Share() > 0, Drafts: int64(w.writes.Drafts() + w.native.Drafts()), HandsOver: w.native.HandsOver()},
 	}
-	if err := w.durable.Fault(); err != nil {
+	if err := w.native.Node.Disks.Fault(); err != nil {
 		in.Writes.DiskFault = strings.ToValidUTF8(err.Error(), "?")
 	}
 	for _, d := range w.tier.Status() {

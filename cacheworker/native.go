@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
@@ -11,8 +12,8 @@ import (
 	"millrace/cacheworker/internal/native"
 	"millrace/cacheworker/internal/upload"
 	"millrace/cacheworker/writes"
+	"millrace/durable/diskset"
 	"millrace/durable/replica"
-	"millrace/durable/segment"
 	"millrace/internal/access"
 	"millrace/internal/errs"
 	"millrace/internal/security"
@@ -39,10 +40,13 @@ func (w *Worker) cacheDirs() (dirs []string) {
 }
 
 func (w *Worker) newNative() *native.Service {
+	var disks []diskset.Disk
+	for _, d := range w.durable {
+		disks = append(disks, diskset.Disk{Health: d, FS: vfs.OS(), Dir: d.Folder()})
+	}
 	return native.New(native.Config{CallLeader: w.masters.CallLeader, Peers: w.deps.Security.To(security.Worker), Replicas: replica.Config{
 		Worker: string(w.ID()), Domain: cmp.Or(w.cfg.FailureDomain, w.deps.BootID), Stall: w.cfg.UploadStall.Std(), Log: w.log,
-		Store: segment.NewStore(vfs.OS(), w.durable.Folder()), CheckDisk: w.durable.Check, CheckMounted: w.durable.CheckMounted,
-		DiskFault: w.durable.Fault, Bound: w.keepsFiles,
+		Disks: diskset.New(disks...), Bound: w.keepsFiles,
 	}, UnderStore: w.mounts.Store, ReadCached: w.readCached, Sender: w.sender})
 }
 
@@ -121,13 +125,14 @@ func (w *Worker) writeToTree(ctx context.Context, rights access.Rights, to write
 
 // SegmentSpace implements api.WorkerServiceServer.
 func (s rpc) SegmentSpace(context.Context, *api.SegmentSpaceRequest) (*api.SegmentSpaceReply, error) {
-	if err := s.w.durable.Fault(); err != nil {
+	reply, disks := &api.SegmentSpaceReply{Disk: string(s.w.ID()), Disks: make(map[string]int64)}, s.w.native.Node.Disks
+	if err := disks.Fault(); err != nil {
 		return nil, err
 	}
-	device, err := s.w.durable.Device()
-	if err := cmp.Or(s.w.durable.Check(), err); err != nil {
-		return nil, err
+	space := disks.Space()
+	for _, device := range slices.Sorted(maps.Keys(space.ByDevice)) {
+		reply.Disk = fmt.Sprint(s.w.deps.BootID, " ", device)
+		reply.FreeBytes, reply.Disks[reply.GetDisk()] = space.Free, space.ByDevice[device]
 	}
-	free, err := s.w.native.Node.Store.Free()
-	return &api.SegmentSpaceReply{FreeBytes: free, Disk: fmt.Sprint(s.w.deps.BootID, " ", device)}, err
+	return reply, nil
 }

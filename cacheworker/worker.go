@@ -108,7 +108,7 @@ type Worker struct {
 	written *writeHost
 	sender  *sender.Sender
 	drafts  draftsPlace
-	durable *durabledir.Dir
+	durable []*durabledir.Dir
 	native  *native.Service
 	uploads *upload.Service
 
@@ -178,7 +178,7 @@ func New(cfg Config, deps Deps, log *slog.Logger, reg prometheus.Registerer) (*W
 	}
 	w.durable = durabledir.Open(durabledir.Config{
 		Path: cfg.DurableDir, DataDir: deps.DataDir, Worker: string(w.ID()), CacheDirs: w.cacheDirs(), Needed: w.keepsFiles, Log: log,
-	})
+	}, cfg.ExtraDurableDirs)
 	w.native = w.newNative()
 	w.uploads = upload.New(upload.Config{Worker: string(w.ID()), Open: w.uploadTarget, Tree: w.native, Sender: w.sender})
 	w.localRights, w.modes = access.NewCache(w.masters.RightsOf), w.newModeGuard()
@@ -337,7 +337,9 @@ func (w *Worker) Run(ctx context.Context) error {
 	var writing sync.WaitGroup
 	writing.Go(func() { w.writes.Run(gctx) })
 	writing.Go(func() { w.written.run(gctx) })
-	writing.Go(func() { w.durable.Run(gctx) })
+	for _, d := range w.durable {
+		writing.Go(func() { d.Run(gctx) })
+	}
 	writing.Go(func() { w.native.Run(gctx) })
 	writing.Go(func() { w.uploads.Run(gctx) })
 	w.isServing.Store(true)

@@ -15,6 +15,7 @@ type NativeStatus struct {
 	UFS []NativeUFS `json:"ufs"`
 	// The rest are sums since the leader's process started.
 	RepairedBytes   int64 `json:"repaired_bytes"` // for drains too
+	RebalancedBytes int64 `json:"rebalanced_bytes"`
 	CompactedBytes  int64 `json:"compacted_bytes"`
 	ScrubbedBytes   int64 `json:"scrubbed_bytes"`
 	DamagedReplicas int64 `json:"damaged_replicas"`
@@ -77,7 +78,7 @@ func backlogOf(b *api.Backlog) *Backlog {
 	return out
 }
 
-// DurableStatus is what one worker keeps of native and write-back files, in its durable_dir.
+// DurableStatus is what one worker keeps of native and write-back files, in its durable_dir and extra_durable_dirs.
 type DurableStatus struct {
 	FailureDomain string `json:"failure_domain"`
 	Replicas      int64  `json:"replicas"`
@@ -87,7 +88,11 @@ type DurableStatus struct {
 	// FreeBytes, Full and Error are as the worker last reported them.
 	FreeBytes int64  `json:"free_bytes"`
 	Full      bool   `json:"full"`
-	Error     string `json:"error,omitempty"` // why the directory cannot be used
+	Error     string `json:"error,omitempty"` // why no directory can be used
+	// BadDisks says why some directories are not used, while others are.
+	BadDisks string `json:"bad_disks,omitempty"`
+	// CapacityBytes is the space that the worker has for replicas, used or not; 0 if it is not known.
+	CapacityBytes int64 `json:"capacity_bytes"`
 	// Drained says that the worker is draining, and has no replica left.
 	Drained bool `json:"drained"`
 }
@@ -99,7 +104,7 @@ func (s *Status) addNative(h *api.NativeHealth) {
 	}
 	s.Native = &NativeStatus{
 		Surveyed: time.UnixMilli(h.GetSurveyedMs()).UTC(), UFS: make([]NativeUFS, 0, len(h.GetVolumes())),
-		RepairedBytes: h.GetRepairedBytes(), CompactedBytes: h.GetCompactedBytes(),
+		RepairedBytes: h.GetRepairedBytes(), RebalancedBytes: h.GetRebalancedBytes(), CompactedBytes: h.GetCompactedBytes(),
 		ScrubbedBytes: h.GetScrubbedBytes(), DamagedReplicas: h.GetDamagedReplicas(),
 	}
 	for _, v := range h.GetVolumes() {
@@ -117,6 +122,7 @@ func (s *Status) addNative(h *api.NativeHealth) {
 			s.Workers[i].Durable = &DurableStatus{
 				FailureDomain: w.GetDomain(), Replicas: w.GetReplicas(), StoredBytes: w.GetBytes(), BadReplicas: w.GetBadReplicas(),
 				FreeBytes: w.GetFreeBytes(), Full: w.GetFull(), Error: w.GetUnfit(), Drained: w.GetDraining() && w.GetReplicas() == 0,
+				BadDisks: w.GetBadDisks(), CapacityBytes: w.GetCapacityBytes(),
 			}
 		}
 	}

@@ -209,6 +209,9 @@ func answers(ctx context.Context, point string) (alive bool, err error) {
 		if errors.Is(err, unix.ENOTCONN) || errors.Is(err, unix.ECONNABORTED) {
 			return false, nil
 		}
+		if errors.Is(err, unix.EIO) { // it does not know its free space
+			return true, nil
+		}
 		return err == nil, err
 	case <-ctx.Done():
 		return false, errs.E(errs.Busy, "", "", errors.New("a mount of Millrace is here and does not answer")).

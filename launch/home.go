@@ -73,6 +73,9 @@ func (s *Settings) dirs() []dirKey {
 	for i := range s.Worker.Tiers {
 		list = append(list, dirKey{"worker", &s.Worker.Tiers[i].Dir})
 	}
+	for i := range s.Worker.ExtraDurableDirs {
+		list = append(list, dirKey{"worker", &s.Worker.ExtraDurableDirs[i]})
+	}
 	return list
 }
 

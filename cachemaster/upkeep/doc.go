@@ -1,6 +1,7 @@
 // Package upkeep is the leader's care for the copies of segments. It places new segments
 // (place.go), surveys all of them (survey.go, audit.go), decides what each needs (assess.go), and has the
-// workers repair, drain, scrub and compact (work.go). Cold segments become shards (encode.go),
+// workers repair, drain, scrub and compact (work.go), within limits (load.go). It moves replicas
+// from fuller workers to emptier ones (balance.go). Cold segments become shards (encode.go),
 // which are kept likewise (shards.go). Package tree has the segments, and package
 // replica is the workers' side. Raft and the workers are passed in, so that a simulation can run
 // whole clusters.

@@ -30,7 +30,9 @@ type Deps struct {
 	// UseErasure returns nil if shards may be made, which earlier releases cannot read. Unless
 	// somebody has asked for them, it needs all members to be up the first time.
 	UseErasure func(ctx context.Context, asked bool) error
-	Log        *slog.Logger
+	// Bandwidth is how many bytes per second repairs, drains and rebalancing may copy from or to one worker; 0: any.
+	Bandwidth int64
+	Log       *slog.Logger
 }
 
 // Keeper is safe for concurrent use.
@@ -40,8 +42,9 @@ type Keeper struct {
 	view   atomic.Pointer[view]
 	health atomic.Pointer[api.NativeHealth]
 
-	repaired, compacted, encoded, scrubbed, damaged atomic.Int64
-	damageLog                                       rate.Sometimes // a lost disk has many replicas
+	repaired, rebalanced, compacted, encoded, scrubbed, damaged atomic.Int64
+	freedByNs                                                   atomic.Int64   // when the workers will have reported the space of the last move
+	damageLog                                                   rate.Sometimes // a lost disk has many replicas
 
 	mu       sync.Mutex
 	absent   map[string]int
@@ -130,11 +133,19 @@ func (k *Keeper) current() *view {
 // Hear takes what a worker says with its renewal, and completes the answer.
 func (k *Keeper) Hear(worker string, disk *api.DiskReport, reply *api.RenewReply) {
 	v := k.current()
-	reply.Layout, reply.Silent = v.layout, v.silent
+	free, known := v.freeBeside(worker)
+	if free == 0 { // writers may fail by that
+		v = k.refresh()
+		free, known = v.freeBeside(worker)
+	}
+	reply.Layout, reply.Silent, reply.FreeElsewhere = v.layout, v.silent, free
+	reply.SpaceUncertain = !known || time.Now().UnixNano() < k.freedByNs.Load()
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if disk.GetEpoch() != 0 {
-		k.disks[worker] = &api.DiskReport{Epoch: disk.GetEpoch(), FreeBytes: disk.GetFreeBytes(), Unfit: disk.GetUnfit()}
+		k.disks[worker] = &api.DiskReport{
+			Epoch: disk.GetEpoch(), FreeBytes: disk.GetFreeBytes(), CapacityBytes: disk.GetCapacityBytes(), Unfit: disk.GetUnfit(), BadDisks: disk.GetBadDisks(),
+		}
 	}
 	for _, id := range disk.GetUnreadable() {
 		if len(k.suspects) < maxSuspects {

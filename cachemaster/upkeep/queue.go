@@ -4,12 +4,10 @@ import (
 	"context"
 	"errors"
 	"maps"
-	"slices"
 	"strings"
 	"sync"
 	"time"
 
-	"millrace/api"
 	"millrace/cachemaster/internal/await"
 	"millrace/internal/errs"
 )
@@ -21,7 +19,7 @@ const (
 	repairs
 	checks
 	background // compaction, encoding that was asked for, and rescues from bad disks
-	cold       // encoding by age, and after it scrubbing
+	cold       // encoding by age, and after it scrubbing and rebalancing
 	priorities
 )
 
@@ -44,6 +42,7 @@ type task struct {
 	segment                uint64
 	check                  []replicaID
 	compact, encode, scrub bool
+	move                   *move // may be nil
 }
 
 // checked is a replica that was read, and the epoch of its disk before that.
@@ -66,10 +65,13 @@ type queue struct {
 	mu           sync.Mutex
 	waiting      [priorities][]task
 	scrubs       []uint64
+	moves        []task
+	moving       int // tasks with a move that run
 	active       map[uint64]bool
 	inBackground int
-	load         map[string]int   // copies under way, by their targets and sources
-	released     *await.Broadcast // load has fallen
+	load         map[string]int       // copies under way, by their targets and sources
+	paid         map[string]time.Time // until when a worker's bandwidth is used up
+	released     *await.Broadcast     // load has fallen
 	checked      []checked
 	failed       map[uint64]backoff
 	errors       map[uint64]string // the last, by volume
@@ -78,16 +80,18 @@ type queue struct {
 func newQueue(k *Keeper) *queue {
 	return &queue{
 		keeper: k, released: await.NewBroadcast(),
+		paid:   make(map[string]time.Time),
 		active: make(map[uint64]bool), load: make(map[string]int), failed: make(map[uint64]backoff), errors: make(map[uint64]string),
 	}
 }
 
 // replace has the tasks of a survey take the place of those that wait, and reports whether there
-// is, or will be, something to do.
-func (q *queue) replace(ctx context.Context, tasks [priorities][]task) bool {
+// is, or will be, something to do. Moves that wait stay.
+func (q *queue) replace(ctx context.Context, tasks [priorities][]task, moves []task) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	q.waiting = tasks
+	q.waiting, q.moves = tasks, append(q.moves, moves...)
+	maps.DeleteFunc(q.paid, func(_ string, until time.Time) bool { return time.Now().After(until) })
 	maps.DeleteFunc(q.failed, func(_ uint64, b backoff) bool { return time.Since(b.until) > mostBackoff })
 	q.startMore(ctx)
 	return len(q.active)+len(q.failed) > 0
@@ -108,11 +112,19 @@ func (q *queue) accepts(segment uint64) bool {
 	return !time.Now().Before(q.failed[segment].until)
 }
 
-// forgive has all that failed be tried again, since the cluster has changed.
+// isMoving reports whether moves wait or run.
+func (q *queue) isMoving() bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return len(q.moves)+q.moving > 0
+}
+
+// forgive has all that failed be tried again, and the moves be planned again, since the cluster has changed.
 func (q *queue) forgive() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	clear(q.failed)
+	q.moves = nil
 }
 
 // finishedAll reports whether no repair or check is left.
@@ -155,22 +167,28 @@ func (q *queue) startMore(ctx context.Context) {
 		if q.active[t.segment] = true; p >= background {
 			q.inBackground++
 		}
+		if t.move != nil {
+			q.moving++
+		}
 		q.running.Go(func() { q.run(ctx, t, p) })
 	}
 }
 
-func (q *queue) next(withBackground bool) (task, priority, bool) {
+func (q *queue) next(withBackground bool) (t task, _ priority, _ bool) {
 	for p, tasks := range q.waiting {
 		if len(tasks) > 0 && (priority(p) < background || withBackground) {
 			q.waiting[p] = tasks[1:]
 			return tasks[0], priority(p), true
 		}
 	}
-	if len(q.scrubs) == 0 || !withBackground {
-		return task{}, 0, false
+	switch {
+	case withBackground && len(q.scrubs) > 0:
+		t, q.scrubs = task{segment: q.scrubs[0], scrub: true}, q.scrubs[1:]
+	case withBackground && len(q.moves) > 0:
+		t, q.moves = q.moves[0], q.moves[1:]
+	default:
+		return t, 0, false
 	}
-	t := task{segment: q.scrubs[0], scrub: true}
-	q.scrubs = q.scrubs[1:]
 	return t, cold, true
 }
 
@@ -181,6 +199,9 @@ func (q *queue) run(ctx context.Context, t task, p priority) {
 	defer q.mu.Unlock()
 	if delete(q.active, t.segment); p >= background {
 		q.inBackground--
+	}
+	if t.move != nil {
+		q.moving--
 	}
 	q.checked = append(q.checked, w.checked...)
 	if err == nil || errors.Is(err, errs.NotFound) { // it was freed meanwhile
@@ -193,57 +214,11 @@ func (q *queue) run(ctx context.Context, t task, p priority) {
 
 func (q *queue) noteFailure(ctx context.Context, w *work, err error) {
 	if len(q.failed) == 0 {
-		q.keeper.Log.WarnContext(ctx, "a segment could not be repaired, compacted or encoded; retrying", "segment", w.segment, "error", err)
+		q.keeper.Log.WarnContext(ctx, "a segment could not be repaired, moved, compacted or encoded; retrying", "segment", w.segment, "error", err)
 	}
 	q.errors[w.volume] = strings.ToValidUTF8(err.Error(), "?")
 	if last, known := q.failed[w.segment]; known || len(q.failed) < maxTasks {
 		pause := min(max(2*last.pause, leastBackoff), mostBackoff)
 		q.failed[w.segment] = backoff{time.Now().Add(pause), pause}
 	}
-}
-
-// reserve chooses the worker for a new copy, outside of some domains, and waits until it and one
-// of the sources can take more load. The caller calls release when the copy is made. Without such a
-// worker, release is nil.
-func (q *queue) reserve(ctx context.Context, from *api.SegmentPlaces, domains, tried []string) (to Worker, release func()) {
-	for {
-		released := q.released.Next()
-		to, source, busy := q.tryReserve(from, domains, tried)
-		if !busy && to.ID == "" {
-			return to, nil
-		} else if !busy {
-			return to, func() { q.release(to.ID, source) }
-		}
-		select {
-		case <-released:
-		case <-ctx.Done():
-			return Worker{}, nil
-		}
-	}
-}
-
-func (q *queue) tryReserve(from *api.SegmentPlaces, domains, tried []string) (to Worker, source string, busy bool) {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	m, ok := q.keeper.current().choose(domains, func(m member) bool { return takesCopies(m) && !slices.Contains(tried, m.ID) }, q.load)
-	if !ok || len(from.GetReplicas()) == 0 {
-		return Worker{}, "", false
-	}
-	source = slices.MinFunc(from.GetReplicas(), func(a, b *api.ReplicaPlace) int { return q.load[a.GetWorker()] - q.load[b.GetWorker()] }).GetWorker()
-	if busy = max(q.load[m.ID], q.load[source]) >= maxLoad; !busy {
-		q.load[m.ID]++
-		q.load[source]++
-	}
-	return m.Worker, source, busy
-}
-
-func (q *queue) release(workers ...string) {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	for _, id := range workers {
-		if q.load[id]--; q.load[id] == 0 {
-			delete(q.load, id)
-		}
-	}
-	q.released.Notify()
 }

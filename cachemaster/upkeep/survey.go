@@ -41,6 +41,7 @@ type surveyor struct {
 	partial bool      // it has handed on only a part of that
 	minute  int64     // up to which scrubs were handed on
 	audited map[string]uint64
+	rounds  rounds
 	// toCheck are replicas that may be damaged. One stays until it was checked, or is gone.
 	toCheck map[replicaID]bool
 	sparse  map[uint64]time.Time // since when
@@ -105,6 +106,7 @@ type findings struct {
 	toCheck       map[replicaID]bool
 	sparse        map[uint64]time.Time
 	tasks         [priorities][]task
+	balance       *balance // nil if no moves are planned
 	volumes       map[uint64]*api.VolumeHealth
 	workers       map[string]*api.WorkerReplicas
 }
@@ -120,6 +122,7 @@ func (s *surveyor) survey(ctx context.Context, v *view) error {
 	if v.state != s.last.state {
 		s.work.forgive()
 	}
+	f.balance = s.rounds.begin(v, s.Health(), s.work.isMoving())
 	began := time.Now()
 	for from, more := uint64(0), true; more; {
 		err := s.Trees(func(t *tree.Tx) error {
@@ -147,8 +150,10 @@ func (s *surveyor) survey(ctx context.Context, v *view) error {
 	s.last, s.minute, s.toCheck, s.sparse = v, f.minute, f.toCheck, f.sparse
 	s.rest = time.Now().Add(restShare * time.Since(began))
 	s.partial = len(f.listed) == maxAudits || slices.ContainsFunc(f.tasks[:background], func(all []task) bool { return len(all) == maxTasks })
-	s.busy = s.work.replace(ctx, f.tasks) || unaudited || len(f.sparse) > 0 || f.cooling
-	s.health.Store(s.healthOf(f))
+	health := s.healthOf(f)
+	moves, again := s.rounds.end(f.balance, v, health)
+	s.busy = s.work.replace(ctx, f.tasks, moves) || unaudited || len(f.sparse) > 0 || f.cooling || again
+	s.health.Store(health)
 	return nil
 }
 
@@ -164,6 +169,7 @@ func newFindings(v *view) *findings {
 	for id, m := range v.members {
 		f.workers[id] = &api.WorkerReplicas{
 			Worker: id, Domain: m.Domain, FreeBytes: m.disk.GetFreeBytes(), Unfit: m.unfit(), Full: m.full(), Draining: m.Draining,
+			BadDisks: m.disk.GetBadDisks(), CapacityBytes: m.disk.GetCapacityBytes(),
 		}
 	}
 	return f
@@ -183,7 +189,7 @@ func (s *surveyor) look(f *findings, id uint64, segment *api.TreeSegment) {
 		f.sparse[id] = cmp.Or(s.sparse[id], time.Now())
 		t.compact = time.Since(f.sparse[id]) >= settleFor
 	}
-	switch lacks := n.lacks() && f.hasTarget(n); {
+	switch lacks := n.lacks() && f.hasTarget(segment, n); {
 	case lacks && n.readable == 0 && f.onBadDisk(segment): // each read may take its whole timeout
 		f.add(s.work, background, t, true)
 	case lacks && n.readable <= 1:
@@ -196,6 +202,7 @@ func (s *surveyor) look(f *findings, id uint64, segment *api.TreeSegment) {
 		f.add(s.work, background, t, true)
 	case n.readable > 0:
 		s.lookCold(f, t, segment)
+		f.balance.consider(id, segment, n, s.work.accepts)
 	}
 	if slot := int64(id % scrubSlots); (f.minute-slot)/scrubSlots > (s.minute-slot)/scrubSlots {
 		s.work.addScrub(id)
@@ -225,8 +232,11 @@ func neededToCompact(copies int, n needs) int {
 	return max(ufs.Quorum(copies), min(copies, max(len(n.domains), n.readable)))
 }
 
-func (v *view) hasTarget(n needs) bool {
-	return slices.ContainsFunc(v.Workers, func(w Worker) bool { return takesCopies(v.members[w.ID]) && !slices.Contains(n.domains, w.Domain) })
+func (v *view) hasTarget(s *api.TreeSegment, n needs) bool {
+	return slices.ContainsFunc(v.Workers, func(w Worker) bool {
+		m := v.members[w.ID]
+		return takesCopies(m) && m.hasSpaceFor(s) && !slices.Contains(n.domains, w.Domain)
+	})
 }
 
 func (v *view) onBadDisk(s *api.TreeSegment) bool {
@@ -271,7 +281,7 @@ func (f *findings) countReplicas(s *api.TreeSegment) {
 func (s *surveyor) healthOf(f *findings) *api.NativeHealth {
 	all := &api.NativeHealth{
 		SurveyedMs: time.Now().UnixMilli(), RepairedBytes: s.repaired.Load(), CompactedBytes: s.compacted.Load(),
-		ScrubbedBytes: s.scrubbed.Load(), DamagedReplicas: s.damaged.Load(), EncodedBytes: s.encoded.Load(),
+		ScrubbedBytes: s.scrubbed.Load(), DamagedReplicas: s.damaged.Load(), EncodedBytes: s.encoded.Load(), RebalancedBytes: s.rebalanced.Load(),
 	}
 	for _, volume := range f.Volumes {
 		h := f.volumes[volume.ID]

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"millrace/api"
+	"millrace/block"
 	"millrace/cachemaster/tree"
 )
 
@@ -21,9 +22,6 @@ const (
 	// restartTicks is that for a worker that has stopped in good order, or whose host may be
 	// starting like this master's.
 	restartTicks = 300
-
-	// leastFree is the space below which a disk counts as full, in bytes.
-	leastFree = 2 << 20
 )
 
 // Worker is a registered worker.
@@ -79,7 +77,16 @@ func (m member) unfit() string { return cmp.Or(m.disk.GetUnfit(), m.DiskFault) }
 // fit reports whether the worker takes new replicas, space apart.
 func (m member) fit() bool { return m.Up && !m.Draining && m.disk.GetUnfit() == "" }
 
-func (m member) full() bool { return m.disk != nil && m.disk.GetFreeBytes() < leastFree }
+func (m member) full() bool { return m.disk != nil && m.disk.GetFreeBytes() < block.MinFreeSpace }
+
+// hasSpaceFor reports whether a replica or shard of a segment fits. An attempt that fails takes space from writers.
+func (m member) hasSpaceFor(s *api.TreeSegment) bool {
+	bytes := s.GetLength()
+	if tree.Encoded(s) {
+		bytes = block.ShardFile(s.GetEncoding().GetLength())
+	}
+	return m.disk == nil || m.disk.GetFreeBytes() >= bytes
+}
 
 // view is the cluster at one moment. It never changes.
 type view struct {
@@ -102,12 +109,23 @@ func newView(c Cluster, absent map[string]int, disks map[string]*api.DiskReport)
 			v.silent = append(v.silent, w.ID)
 		}
 		fmt.Fprintln(layout, w, m.fit(), m.full(), m.disk.GetEpoch())
-		fmt.Fprint(state, m.expected(), m.missed())
+		fmt.Fprint(state, m.expected(), m.missed(), m.disk.GetCapacityBytes() > 0, m.disk.GetBadDisks())
 	}
 	v.lasting = v.domains(func(m member) bool { return !m.Draining })
 	v.layout = layout.Sum64()
 	v.state = v.layout ^ state.Sum64()
 	return v
+}
+
+// freeBeside returns the most free space that another worker has for copies, and whether all have reported theirs.
+func (v *view) freeBeside(worker string) (most int64, known bool) {
+	known = true
+	for id, m := range v.members {
+		if id != worker && takesCopies(m) {
+			most, known = max(most, m.disk.GetFreeBytes()), known && m.disk != nil
+		}
+	}
+	return most, known
 }
 
 // volume gives one copy to a volume that is not bound any more.

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"millrace/api"
@@ -48,6 +49,9 @@ func (w *work) do(ctx context.Context) error {
 	s, err := w.load()
 	if err != nil {
 		return err
+	}
+	if w.move != nil {
+		return w.moveReplica(ctx, s)
 	}
 	var failed error
 	for _, r := range s.GetReplicas() {
@@ -120,8 +124,9 @@ func (w *work) repair(ctx context.Context) (failed error) {
 		v := w.current()
 		n := v.assess(w.segment, s)
 		if n.lacks() && len(tried) < maxTargets && !errors.Is(failed, errs.Corrupt) {
-			if to, release := w.queue.reserve(ctx, v.sources(w.segment, s), n.domains, tried); release != nil {
-				failed, tried = w.copyTo(ctx, to, s, n.shard), append(tried, to.ID)
+			usable := func(m member) bool { return m.hasSpaceFor(s) && !slices.Contains(tried, m.ID) }
+			if to, release := w.queue.reserve(ctx, v.sources(w.segment, s), n.domains, usable); release != nil {
+				failed, tried = w.copyTo(ctx, to, s, n.shard, &w.repaired), append(tried, to.ID)
 				release()
 				continue
 			}
@@ -148,7 +153,11 @@ func (w *work) drop(ctx context.Context, s *api.TreeSegment, n needs, copied boo
 	return err
 }
 
-func (w *work) copyTo(ctx context.Context, to Worker, s *api.TreeSegment, shard uint32) error {
+// copyTo makes a replica, and adds its length to copied.
+func (w *work) copyTo(ctx context.Context, to Worker, s *api.TreeSegment, shard uint32, copied *atomic.Int64) error {
+	if err := w.queue.pace(ctx, to, shard, s, w.current().sources(w.segment, s)); err != nil {
+		return err
+	}
 	ctx, cancel := w.orderTo(ctx, to.ID)
 	defer cancel()
 	client, err := w.Dial(to)
@@ -165,7 +174,7 @@ func (w *work) copyTo(ctx context.Context, to Worker, s *api.TreeSegment, shard 
 	if err != nil {
 		return errs.Wrap(err, "copy to worker", to.ID)
 	}
-	w.repaired.Add(reply.GetLength())
+	copied.Add(reply.GetLength())
 	_, err = w.change(ctx, &api.TreeReplicas{Segment: w.segment, Verified: &api.TreeReplica{Worker: to.ID, Id: id, Length: reply.GetLength()}})
 	return err
 }

@@ -18,6 +18,10 @@ import (
 	"millrace/internal/errs"
 )
 
+// maxOverflows is how often in a row the bytes of a commit are sent to secondaries whose disks they overflow. Each
+// attempt frees that space again, so the leader may never call those full.
+const maxOverflows = 4
+
 var errExpired error = errs.E(errs.Unknown, "", "", errors.New("the worker no longer holds what was written, since it had lost contact with the masters")).
 	WithHint("write the file again")
 
@@ -156,7 +160,7 @@ func (b *Batch) Read(p []byte, offset int64) error {
 	wanted := block.Extent{Offset: offset, Length: int64(len(p))}
 	for span := range b.Unsaved(wanted) {
 		span = span.Cut(wanted)
-		if err := b.node.Store.Read(p[span.Offset-offset:][:span.Length], span.Segment, span); err != nil {
+		if err := b.node.Disks.Read(p[span.Offset-offset:][:span.Length], span.Segment, span); err != nil {
 			return err
 		}
 	}
@@ -179,13 +183,19 @@ func (b *Batch) Commit(ctx context.Context, commit CommitFunc) error {
 	stall := time.AfterFunc(b.node.Stall, cancel)
 	defer stall.Stop()
 	var most int64
+	var overflows int
 	noteProgress := func() { // a new segment alone is none: it may lose its quorum too
 		if synced := b.syncedBytes(lost); synced > most {
-			most = synced
+			most, overflows = synced, 0
 			stall.Reset(b.node.Stall)
 		}
 	}
 	for ; len(lost) > 0; lost, why = b.tryCommit(ctx, commit) {
+		if noteProgress(); !errors.Is(why, errs.NoSpace) {
+			overflows = 0
+		} else if overflows++; overflows == maxOverflows {
+			return why
+		}
 		if err := b.rewrite(rewriting, lost, noteProgress); errors.Is(err, ErrPending) || rewriting.Err() != nil {
 			return errs.E(errs.Unavailable, "", "", fmt.Errorf("no quorum of workers has taken the bytes within %v: %s", b.node.Stall, oneLine(why, err))).
 				WithHint("see `millrace doctor`")

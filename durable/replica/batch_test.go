@@ -36,6 +36,7 @@ type pair struct {
 
 	last  atomic.Uint64 // segment
 	fails atomic.Bool   // the syncs of new streams
+	full  bool          // it has no space for any segment
 }
 
 func (*pair) Session() uint64 { return 1 }
@@ -48,6 +49,9 @@ func (p *pair) ChangeSegments(_ context.Context, r *api.ChangeSegmentsRequest) (
 }
 
 func (p *pair) Replicate(ctx context.Context, _ ...grpc.CallOption) (api.ReplicaService_ReplicateClient, error) {
+	if p.full {
+		return nil, errs.NoSpace
+	}
 	return &slowStream{pause: func(d time.Duration) error { return wait.For(ctx, d) }, sync: slowSync, fails: p.fails.Load(), length: segment.Start}, nil
 }
 
@@ -75,7 +79,7 @@ func (s *slowStream) Recv() (*api.ReplicateReply, error) {
 func newPairedNode(t *testing.T, others *pair) *Node {
 	t.Helper()
 	return New(Config{
-		Worker: "w1", Store: segment.NewStore(vfs.OS(), t.TempDir()), CheckDisk: func() error { return nil }, Leader: others, Stall: testStall,
+		Worker: "w1", Disks: oneDisk(vfs.OS(), t.TempDir()), Leader: others, Stall: testStall,
 		Dial: func(*api.ReplicaPlace) (api.ReplicaServiceClient, error) { return others, nil }, Log: slog.New(slog.DiscardHandler),
 	})
 }
@@ -114,6 +118,20 @@ func TestRewriteEndsIfNoSegmentGetsAQuorum(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		if err := commitAfterLoss(t, 1, false); !errors.Is(err, errs.Unavailable) {
 			t.Errorf("got %v, want %v", err, errs.Unavailable)
+		}
+	})
+}
+
+func TestCommitEndsIfItOverflowsEverySecondary(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		n := newPairedNode(t, &pair{full: true})
+		defer n.tasks.Close()
+		b := n.NewBatch(1)
+		defer b.Release()
+		must.OK(t, b.Write(t.Context(), 1, 0, []byte("text")))
+		if err := b.Commit(t.Context(), nil); errs.KindOf(err) != errs.NoSpace {
+			t.Errorf("got %v, want %v", err, errs.NoSpace)
 		}
 	})
 }

@@ -97,8 +97,8 @@ func (o *holds) tryTake(use purpose, own bool) (_ *primary, await *allocation, _
 	defer o.mu.Unlock()
 	v := o.pools[use]
 	if v == nil {
-		if err := o.node.CheckDisk(); err != nil {
-			return nil, nil, UnfitError{err}
+		if err := o.node.Disks.Check(); err != nil {
+			return nil, nil, err
 		}
 		v = &pool{}
 		o.pools[use] = v

@@ -1,13 +1,9 @@
 package replica
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"log/slog"
-	"maps"
-	"math/rand/v2"
-	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -17,8 +13,8 @@ import (
 
 	"millrace/api"
 	"millrace/block"
+	"millrace/durable/diskset"
 	"millrace/durable/erasure"
-	"millrace/durable/segment"
 	"millrace/internal/errs"
 	"millrace/internal/gopool"
 	"millrace/internal/rpcconn"
@@ -27,8 +23,6 @@ import (
 
 const (
 	idleGoroutines = 64
-	// maxUnreadable bounds the replicas that one report names.
-	maxUnreadable = 1000
 	// maxBuried bounds the tombstones that are remembered.
 	maxBuried = 1 << 14
 	// chunk bounds the records of one message, in bytes. gRPC reuses buffers of up to 1 MiB.
@@ -40,11 +34,6 @@ const (
 
 // ErrStopping is the error of a worker that stops.
 var ErrStopping error = errs.E(errs.Unavailable, "", "", errors.New("the worker is stopping"))
-
-// UnfitError is the refusal of CheckDisk to begin a segment. Another worker may not have it.
-type UnfitError struct{ error }
-
-func (e UnfitError) Unwrap() error { return e.error }
 
 // Leader is the leader of the masters, as the worker's session reaches it.
 type Leader interface {
@@ -60,13 +49,7 @@ type Leader interface {
 type Config struct {
 	Worker string // its ID
 	Domain string // its failure domain
-	Store  *segment.Store
-	// CheckDisk refuses the place of Store if it is not fit for new replicas.
-	CheckDisk func() error
-	// CheckMounted fails while the disk of Store is away, and with it replicas that may come back. It may be nil.
-	CheckMounted func() error
-	// DiskFault says, without waiting, that the disk hangs or fails. It may be nil.
-	DiskFault func() error
+	Disks  *diskset.Set
 	// Bound reports whether the cluster has an under-store that is native or has write-back.
 	Bound func() bool
 	// Writing returns the volumes of which the worker has drafts. It may be nil.
@@ -89,21 +72,22 @@ type Node struct {
 	chunks    sync.Pool                    // *chunkBuffer
 	buried    *lru.Cache[uint64, struct{}] // the replicas whose tombstones came last
 	compacted chan struct{}                // a batch has let go of a segment
+	remeasure chan struct{}                // the disks have changed
 
 	code     erasure.Code
 	encoding *semaphore.Weighted // held while a segment is in memory
 
 	mu         sync.Mutex
-	disk       *api.DiskReport // never changed in place; nil before the disk was first looked at
+	disk       *api.DiskReport // never changed in place; nil before the disks were first looked at
+	full       bool
+	capacity   int64
 	unreadable map[uint64]bool
 }
 
 // New makes a node, and starts nothing.
 func New(cfg Config) *Node {
 	n := &Node{Config: cfg, tasks: gopool.NewOwner(idleGoroutines), unreadable: make(map[uint64]bool), compacted: make(chan struct{}, 1)}
-	if n.DiskFault == nil {
-		n.DiskFault = func() error { return nil }
-	}
+	n.remeasure = make(chan struct{}, 1)
 	n.chunks.New = func() any { return new(chunkBuffer) }
 	n.holds.node, n.holds.pools, n.holds.open = n, make(map[purpose]*pool), make(map[*primary]bool)
 	n.buried, _ = lru.New[uint64, struct{}](maxBuried) // fails for a size below one only
@@ -137,7 +121,7 @@ func (n *Node) Run(ctx context.Context) {
 	tombstones := make(chan []uint64, 1)
 	n.tasks.Start(func() { n.tend(ctx, tombstones) }) // by itself, since a slow disk must not delay renewals
 	var hurried time.Time
-	for used := n.Store.Used(); n.awaitRenewal(ctx, &hurried); {
+	for used := n.Disks.Used(); n.awaitRenewal(ctx, &hurried); {
 		if used = used || n.Bound(); !used {
 			continue
 		}
@@ -215,12 +199,12 @@ func (n *Node) tend(ctx context.Context, tombstones <-chan []uint64) {
 			return
 		}
 		n.holds.retireStale()
-		err := n.settle(ctx, doomed)
+		err := errors.Join(n.settle(ctx, doomed), n.Disks.CatchUp())
 		if err != nil && !failing && ctx.Err() == nil {
 			n.Log.WarnContext(ctx, "segments are not freed; retrying", "err", err)
 		}
 		failing = err != nil
-		n.lookAtDisk(ctx)
+		n.lookAtDisks(ctx)
 	}
 }
 
@@ -229,8 +213,8 @@ func (n *Node) settle(ctx context.Context, doomed []uint64) (err error) {
 	for _, id := range doomed {
 		n.buried.Add(id, struct{}{})
 	}
-	if len(doomed) > 0 && (n.CheckMounted == nil || n.CheckMounted() == nil) {
-		change.Deleted, err = n.Store.Remove(doomed...)
+	if len(doomed) > 0 {
+		change.Deleted, err = n.Disks.Remove(doomed...)
 	}
 	if len(change.GetSynced())+len(change.GetSeal())+len(change.GetDeleted()) == 0 {
 		return err
@@ -244,46 +228,6 @@ func (n *Node) settle(ctx context.Context, doomed []uint64) (err error) {
 
 func request(volume uint64, change *api.TreeSegments) *api.ChangeSegmentsRequest {
 	return &api.ChangeSegmentsRequest{Op: &api.TreeOp{Volume: volume, Change: &api.TreeOp_Segments{Segments: change}}}
-}
-
-func (n *Node) lookAtDisk(ctx context.Context) {
-	free, err := n.Store.Free()
-	disk, swapped := &api.DiskReport{FreeBytes: free}, n.Store.Swapped()
-	if err = errors.Join(err, n.CheckDisk()); err != nil {
-		disk.Unfit = oneLine(err)
-	}
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	if disk.Epoch = n.disk.GetEpoch(); n.disk == nil || swapped {
-		disk.Epoch = rand.Uint64() | 1
-	}
-	if n.disk != nil && swapped {
-		n.Log.WarnContext(ctx, "the directory of segments has gone, or come back; the masters check what it has")
-	}
-	n.disk = disk
-}
-
-// takeReport returns what the next renewal says. If that is lost, the next read finds the damage again.
-func (n *Node) takeReport() *api.DiskReport {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	defer clear(n.unreadable)
-	return &api.DiskReport{
-		Epoch: n.disk.GetEpoch(), FreeBytes: n.disk.GetFreeBytes(), Unreadable: slices.Collect(maps.Keys(n.unreadable)),
-		Unfit: cmp.Or(n.disk.GetUnfit(), oneLine(n.DiskFault())), // heartbeats say so too, but may wait for the same disk
-	}
-}
-
-// noteRead has the leader check a replica whose read has failed. It returns err.
-func (n *Node) noteRead(replica uint64, err error) error {
-	if err != nil {
-		n.mu.Lock()
-		defer n.mu.Unlock()
-		if len(n.unreadable) < maxUnreadable {
-			n.unreadable[replica] = true
-		}
-	}
-	return err
 }
 
 // oneLine returns the texts of errors as a message can hold them.

@@ -68,7 +68,7 @@ type progress struct {
 type advanceFunc func(length int64, sync bool) error
 
 func (n *Node) startPrimary(at *api.SegmentPlaces, session uint64, compaction bool) (*primary, error) {
-	file, err := n.Store.Create(at.GetSegment(), at.GetSegment(), compaction)
+	file, err := n.Disks.Create(at.GetSegment(), at.GetSegment(), compaction)
 	if err != nil {
 		return nil, err
 	}
@@ -242,6 +242,8 @@ func (p *primary) append(inode uint64, data []byte) (block.Span, error) {
 	span, err := p.file.Append(inode, data)
 	if err != nil && p.file.Err() != nil { // by a sync, of which those who wait for it are told
 		err = segment.ErrFull
+	} else if errors.Is(err, errs.NoSpace) && p.node.Disks.HasSpaceBeside(p.id) {
+		err = segment.ErrFull
 	}
 	length, written := p.file.Size()
 	p.mu.Lock()
@@ -321,6 +323,8 @@ func (p *primary) check(length int64) (await <-chan struct{}, _ error) {
 		return nil, nil
 	case have+may >= p.quorum:
 		return p.advanced, nil
+	case errors.Is(failure, errs.NoSpace):
+		return nil, cmp.Or(p.replicas[0].err, fmt.Errorf("%w: %w", errNoQuorum, failure))
 	default:
 		return nil, cmp.Or(p.replicas[0].err, fmt.Errorf("%w: %s", errNoQuorum, oneLine(failure)))
 	}

@@ -48,7 +48,7 @@ func TestLaggingSecondaries(t *testing.T) {
 					at.Replicas, links[fmt.Sprint(i)] = append(at.Replicas, &api.ReplicaPlace{Worker: fmt.Sprint(i)}), slowLink{each: each}
 				}
 				n := New(Config{
-					Worker: "w", Store: segment.NewStore(vfs.OS(), t.TempDir()), Leader: &pair{}, Stall: 2 * maxLag, Log: slog.New(slog.DiscardHandler),
+					Worker: "w", Disks: oneDisk(vfs.OS(), t.TempDir()), Leader: &pair{}, Stall: 2 * maxLag, Log: slog.New(slog.DiscardHandler),
 					Dial: func(to *api.ReplicaPlace) (api.ReplicaServiceClient, error) { return links[to.GetWorker()], nil },
 				})
 				defer n.tasks.Close()

@@ -118,7 +118,7 @@ func (n *Node) ranked(of *api.SegmentPlaces, reach int64) []*api.ReplicaPlace {
 
 func (n *Node) rank(at *api.ReplicaPlace, reach int64) int {
 	switch {
-	case at.GetWorker() == n.Worker && n.DiskFault() != nil:
+	case at.GetWorker() == n.Worker && n.Disks.Fault() != nil:
 		return rankOwnBad
 	case at.GetDoubtful() || at.GetLength() < reach:
 		return rankDoubtful
@@ -136,7 +136,7 @@ func (n *Node) rank(at *api.ReplicaPlace, reach int64) int {
 func (n *Node) readSpans(ctx context.Context, at *api.ReplicaPlace, p []byte, offset int64, spans []block.Span) error {
 	if at.GetWorker() == n.Worker {
 		for _, span := range spans {
-			if err := n.Store.Read(p[span.Offset-offset:][:span.Length], at.GetId(), span); err != nil {
+			if err := n.Disks.Read(p[span.Offset-offset:][:span.Length], at.GetId(), span); err != nil {
 				return n.noteRead(at.GetId(), err)
 			}
 		}

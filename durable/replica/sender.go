@@ -35,7 +35,7 @@ func (s *sender) sendUpTo(ctx context.Context, length int64, sync bool) (err err
 	for first := true; first || s.sent < length; first = false {
 		r := &api.ReplicateRequest{}
 		if s.sent < length {
-			if r.Records, err = s.p.node.Store.ReadRecords(buf[:min(chunk, length-s.sent)], s.p.id, s.p.id, s.sent, length); err != nil {
+			if r.Records, err = s.p.node.Disks.ReadRecords(buf[:min(chunk, length-s.sent)], s.p.id, s.p.id, s.sent, length); err != nil {
 				return err
 			}
 		}

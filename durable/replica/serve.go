@@ -34,15 +34,12 @@ func (n *Node) create(worker string, segmentID, id uint64, compaction bool) (*se
 	if err := n.admit(worker); err != nil {
 		return nil, err
 	}
-	if err := n.CheckDisk(); err != nil {
-		return nil, err
-	}
-	file, err := n.Store.Create(segmentID, id, compaction)
+	file, err := n.Disks.Create(segmentID, id, compaction)
 	if err != nil || !n.buried.Contains(id) {
 		return file, err
 	}
 	file.Close()
-	_, err = n.Store.Remove(id)
+	_, err = n.Disks.Remove(id)
 	return nil, errors.Join(errs.E(errs.Stale, "", "", fmt.Errorf("replica %d was dropped", id)), err)
 }
 
@@ -95,7 +92,7 @@ func (n *Node) ReadExtents(_ context.Context, r *api.ReadExtentsRequest) (*api.R
 	data := rpcconn.NewPayload(length)
 	rest := data
 	for _, e := range r.GetExtents() {
-		if err := n.Store.Read(rest[:e.GetLength()], r.GetReplica(), wire.ToSpan(e)); err != nil {
+		if err := n.Disks.Read(rest[:e.GetLength()], r.GetReplica(), wire.ToSpan(e)); err != nil {
 			return nil, n.noteRead(r.GetReplica(), err)
 		}
 		rest = rest[e.GetLength():]
@@ -125,7 +122,7 @@ func spaceFor(r *api.ReadRecordsRequest) int64 {
 }
 
 func (n *Node) readRecords(buf []byte, r *api.ReadRecordsRequest) ([]byte, error) {
-	records, err := n.Store.ReadRecords(buf, r.GetSegment(), r.GetReplica(), r.GetPosition(), r.GetEnd())
+	records, err := n.Disks.ReadRecords(buf, r.GetSegment(), r.GetReplica(), r.GetPosition(), r.GetEnd())
 	return records, n.noteRead(r.GetReplica(), err)
 }
 
@@ -134,11 +131,11 @@ func (n *Node) ListReplicas(r *api.ListReplicasRequest, stream api.ReplicaServic
 	if err := n.admit(r.GetWorker()); err != nil {
 		return err
 	}
-	ids, err := n.Store.List()
+	ids, err := n.Disks.List()
 	for page := range slices.Chunk(ids, maxListed) {
 		reply := &api.ListReplicasReply{Replicas: page}
 		for i := 0; i < len(page) && r.GetWithLengths(); i++ {
-			reply.Lengths = append(reply.Lengths, n.Store.Length(page[i]))
+			reply.Lengths = append(reply.Lengths, n.Disks.Length(page[i]))
 		}
 		if err := stream.Send(reply); err != nil {
 			return err

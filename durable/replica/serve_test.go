@@ -8,11 +8,22 @@ import (
 	"testing"
 
 	"millrace/api"
-	"millrace/durable/segment"
+	"millrace/durable/diskset"
 	"millrace/internal/errs"
 	"millrace/internal/must"
 	"millrace/internal/vfs"
 )
+
+type healthy struct{}
+
+func (healthy) Check() error            { return nil }
+func (healthy) CheckMounted() error     { return nil }
+func (healthy) Fault() error            { return nil }
+func (healthy) Device() (uint64, error) { return 0, nil }
+
+func oneDisk(fsys vfs.FS, dir string) *diskset.Set {
+	return diskset.New(diskset.Disk{Health: healthy{}, FS: fsys, Dir: dir})
+}
 
 // agreeable is a leader that takes every change. test/simulation has a real one.
 type agreeable struct{ Leader }
@@ -24,7 +35,7 @@ func (agreeable) ChangeSegments(context.Context, *api.ChangeSegmentsRequest) ([]
 func TestRefusesReplicasThatNobodyWouldDelete(t *testing.T) {
 	t.Parallel()
 	n := New(Config{
-		Worker: "w1", Store: segment.NewStore(vfs.NewMem(1<<30, 100), "/w1"), CheckDisk: func() error { return nil },
+		Worker: "w1", Disks: oneDisk(vfs.NewMem(1<<30, 100), "/w1"),
 		Leader: agreeable{}, Log: slog.New(slog.DiscardHandler),
 	})
 	defer n.tasks.Close()
@@ -38,7 +49,7 @@ func TestRefusesReplicasThatNobodyWouldDelete(t *testing.T) {
 			t.Errorf("replica %d for %s: %v, want %v", c.replica, c.worker, err, c.want)
 		}
 	}
-	if ids, err := n.Store.List(); !slices.Equal(ids, []uint64{9}) {
+	if ids, err := n.Disks.List(); !slices.Equal(ids, []uint64{9}) {
 		t.Errorf("the disk has %v, %v", ids, err)
 	}
 }

@@ -29,7 +29,7 @@ func (n *Node) CopyReplica(ctx context.Context, r *api.CopyReplicaRequest) (*api
 	length, _ := file.Size()
 	file.Uncache()
 	if file.Close(); err != nil { // the leader has not counted it
-		_, left := n.Store.Remove(r.GetReplica())
+		_, left := n.Disks.Remove(r.GetReplica())
 		return nil, errors.Join(err, left)
 	}
 	return &api.CopyReplicaReply{Length: length}, nil
@@ -89,7 +89,7 @@ func (n *Node) CheckReplica(_ context.Context, r *api.CheckReplicaRequest) (*api
 	}
 	buf, release := n.buffer()
 	defer release()
-	err := n.Store.Verify(buf, r.GetSegment(), r.GetReplica(), r.GetLength())
+	err := n.Disks.Verify(buf, r.GetSegment(), r.GetReplica(), r.GetLength())
 	if err == nil || errors.Is(err, errs.Unsupported) { // a later format is no damage
 		return &api.CheckReplicaReply{}, err
 	}

@@ -72,6 +72,9 @@ func (s *Store) free(compaction bool) (int64, error) {
 	for dir := s.dir; ; dir = filepath.Dir(dir) {
 		space, err := s.fs.Statfs(dir)
 		if !errors.Is(err, fs.ErrNotExist) || dir == filepath.Dir(dir) {
+			if space.TotalInodes > 0 && space.FreeInodes == 0 {
+				return 0, err
+			}
 			reserve := min(space.Total/reserveShare, maxReserve)
 			if compaction {
 				reserve /= 2
@@ -84,7 +87,7 @@ func (s *Store) free(compaction bool) (int64, error) {
 // Create begins the replica id of a segment. One for compaction may use a part of the reserve.
 func (s *Store) Create(segment, id uint64, compaction bool) (*Writer, error) {
 	const op = "create segment"
-	if err := s.makeDir(); err != nil {
+	if err := s.MakeDir(); err != nil {
 		return nil, diskError(op, s.dir, err)
 	}
 	losses := s.losses.Load()
@@ -103,7 +106,8 @@ func (s *Store) Create(segment, id uint64, compaction bool) (*Writer, error) {
 	return &Writer{store: s, segment: segment, id: id, compaction: compaction, losses: losses, file: f, length: Start}, nil
 }
 
-func (s *Store) makeDir() error {
+// MakeDir makes the directory, so that it lasts.
+func (s *Store) MakeDir() error {
 	s.prepare.Lock()
 	defer s.prepare.Unlock()
 	if s.ready {

@@ -3,12 +3,13 @@
 set -e
 [ "$1" = remove ] || [ "$1" = 0 ] || exit 0
 
-# The worker's data_dir and durable_dir. The default counts also if the configuration is broken.
+# The worker's data_dir, durable_dir and extra_durable_dirs. The default counts also if the configuration is broken.
 directories() {
 	echo /var/lib/millrace/worker
 	env -i HOME=/var/lib/millrace /usr/bin/millrace config show --config /etc/millrace.toml |
-		sed -nE 's/^worker\.(data|durable)_dir +"([^"]+)".*/\2/p'
+		grep -E '^worker\.(data_dir|durable_dir|extra_durable_dirs) ' | grep -oE '"[^"]*"' | tr -d '"' | sed '/^$/d'
 	sed -nE "s/^MILLRACE_WORKER_(DATA|DURABLE)_DIR=[\"']?([^\"']+).*/\2/p" /etc/millrace/environment
+	sed -nE "s/^MILLRACE_WORKER_EXTRA_DURABLE_DIRS=[\"']?([^\"']+).*/\1/p" /etc/millrace/environment | tr , '\n'
 }
 
 [ "$MILLRACE_FORCE_REMOVE" = 1 ] || directories 2>/dev/null | while read -r dir; do

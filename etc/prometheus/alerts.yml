@@ -211,8 +211,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: 'The durable_dir of worker {{ $labels.worker }} is full or unusable, or its disk hangs.'
-          description: 'It takes no replicas of native and write-back files. "millrace doctor" gives the reason.'
+          summary: 'Worker {{ $labels.worker }} is full, or one of its disks for replicas is unusable or hangs.'
+          description: 'That disk takes no replicas of native and write-back files. "millrace doctor" gives the reason.'
       - alert: MillraceDamagedReplicas
         expr: sum by (job, namespace) (increase(millrace_master_native_damaged_replicas_total[1h])) > 0
         labels:

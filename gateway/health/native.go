@@ -43,6 +43,8 @@ func NativeFaults(st *client.Status) (f Findings) {
 		case w.Durable.Error != "": // which may be why it is silent
 			f.Warn(check, "it takes no replicas: "+w.Durable.Error, "repair the disk, or set worker.durable_dir to another one and restart the worker")
 		case w.State != "live": // it takes no replicas anyway
+		case w.Durable.BadDisks != "":
+			f.Warn(check, "it continues with its other disks: "+w.Durable.BadDisks, "mount or replace the disk, or take it out of the configuration; its replicas are made again")
 		case w.Durable.Full:
 			f.Warn(check, "it takes no replicas: its disk is full", "remove files or other data from that disk, or add a worker")
 		case w.Durable.BadReplicas > 0:

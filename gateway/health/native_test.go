@@ -43,6 +43,7 @@ func TestNative(t *testing.T) {
 		},
 		"an unusable directory": {worker("live", &client.DurableStatus{Error: "in memory", Full: true}), []want{{Warning, "in memory", "worker.durable_dir"}}},
 		"a full disk":           {worker("live", &client.DurableStatus{Full: true}), []want{{Warning, "full", "remove"}}},
+		"one bad disk":          {worker("live", &client.DurableStatus{BadDisks: "/d2 fails"}), []want{{Warning, "other disks: /d2 fails", "replace"}}},
 		"a lost worker's disk":  {worker("lost", &client.DurableStatus{Full: true}), nil},
 		"a new worker":          {worker("live", nil), nil},
 	} {

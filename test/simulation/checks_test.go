@@ -217,7 +217,7 @@ func (w *world) whole() error {
 	}
 	got.Volumes[0].LastError = ""
 	for _, k := range got.GetWorkers() {
-		k.FreeBytes = 0
+		k.FreeBytes, k.CapacityBytes = 0, 0
 	}
 	if got = (&api.NativeHealth{Volumes: got.GetVolumes(), Workers: got.GetWorkers()}); !proto.Equal(got, want) {
 		return fmt.Errorf("its health is %v, want %v", got, want)

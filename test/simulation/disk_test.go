@@ -42,7 +42,11 @@ func (d disk) ailments() ailments {
 	return d.run.worker.ailments
 }
 
-func (d disk) check() error {
+func (disk) CheckMounted() error     { return nil }
+func (disk) Fault() error            { return nil }
+func (disk) Device() (uint64, error) { return 0, nil }
+
+func (d disk) Check() error {
 	if d.ailments().unfit {
 		return syscall.EROFS
 	}

@@ -12,8 +12,8 @@ import (
 	"millrace/api"
 	"millrace/api/wire"
 	"millrace/cachemaster/tree"
+	"millrace/durable/diskset"
 	"millrace/durable/replica"
-	"millrace/durable/segment"
 	"millrace/internal/errs"
 	"millrace/internal/session"
 	"millrace/internal/vfs"
@@ -80,8 +80,8 @@ func (w *world) start(k *worker) {
 	})
 	d := disk{r.files, r}
 	r.node = replica.New(replica.Config{
-		Worker: k.id, Domain: k.domain, Store: segment.NewStore(d, dir), Leader: r, Stall: stall, Log: w.logger(k.id),
-		CheckDisk: d.check, Bound: func() bool { return true },
+		Worker: k.id, Domain: k.domain, Disks: diskset.New(diskset.Disk{Health: d, FS: d, Dir: dir}), Leader: r, Stall: stall, Log: w.logger(k.id),
+		Bound: func() bool { return true },
 		Dial: func(at *api.ReplicaPlace) (api.ReplicaServiceClient, error) {
 			return w.dial(r.process, at.GetAddress())
 		},

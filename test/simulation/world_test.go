@@ -57,6 +57,7 @@ type shape struct {
 	Latency, Fsync   time.Duration // at most, in good weather
 	Loss             float64       // of messages, in a storm
 	EncodeAfter      time.Duration // 0: never
+	Bandwidth        int64         // of repairs; 0: no limit
 }
 
 // harm is what may happen to the bytes that disks have synced.

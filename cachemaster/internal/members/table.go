@@ -199,7 +199,7 @@ func (m *Table) hear(r *api.HeartbeatRequest) {
 		return // it was under way when the worker stopped, and the last one has overtaken it
 	}
 	changed := !proto.Equal(w.addresses, r.GetAddresses()) || len(w.tiers) != len(r.GetTiers()) ||
-		w.writes.GetDiskFault() != r.GetWrites().GetDiskFault()
+		w.writes.GetDiskFault() != r.GetWrites().GetDiskFault() || w.writes.GetHandsOver() != r.GetWrites().GetHandsOver()
 	m.countWorker(w, r)
 	w.heard, w.epoch = m.now(), max(r.GetStartEpoch(), 1)
 	if w.left = r.GetLeaving(); w.left {

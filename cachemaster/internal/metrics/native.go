@@ -12,6 +12,7 @@ func (ch samples) native(h *api.NativeHealth) {
 	}
 	ch.gauge(float64(h.GetSurveyedMs())/1000, "native_survey_timestamp_seconds", "When the leader last counted the copies of native and write-back files.")
 	ch.counter(h.GetRepairedBytes(), "native_repaired_bytes_total", "Bytes that were copied for repairs and drains.")
+	ch.counter(h.GetRebalancedBytes(), "native_rebalanced_bytes_total", "Bytes of replicas that were moved to emptier workers.")
 	ch.counter(h.GetCompactedBytes(), "native_compacted_bytes_total", "Bytes that compaction has rewritten.")
 	ch.counter(h.GetEncodedBytes(), "native_encoding_bytes_total", "Bytes of segments that were turned into shards.")
 	ch.counter(h.GetScrubbedBytes(), "native_scrubbed_bytes_total", "Bytes of replicas whose checksums were verified.")
@@ -34,10 +35,10 @@ func (ch samples) native(h *api.NativeHealth) {
 	}
 	for _, w := range h.GetWorkers() {
 		id, up := labelText(w.GetWorker()), 1.0
-		if w.GetFull() || w.GetUnfit() != "" {
+		if w.GetFull() || w.GetUnfit() != "" || w.GetBadDisks() != "" {
 			up = 0
 		}
-		ch.gauge(up, "native_directory_up", "0 while a worker reports that its durable_dir is full or unusable.", "worker", id)
+		ch.gauge(up, "native_directory_up", "0 while a worker reports that its disks for replicas are full, or that one is unusable.", "worker", id)
 		ch.gauge(float64(w.GetReplicas()), "native_worker_replicas", "Replicas of segments on a worker.", "worker", id)
 		ch.gauge(float64(w.GetBytes()), "native_worker_stored_bytes", "Bytes of the replicas on a worker.", "worker", id)
 		ch.gauge(float64(w.GetFreeBytes()), "native_worker_free_bytes", "Space for replicas that a worker last reported.", "worker", id)

@@ -15,7 +15,7 @@ import (
 
 func (s *Service) newKeeper() *upkeep.Keeper {
 	return upkeep.New(upkeep.Deps{
-		Trees: s.Store.Trees, Cluster: s.cluster, Log: s.Log,
+		Trees: s.Store.Trees, Cluster: s.cluster, Bandwidth: s.RepairBandwidth, Log: s.Log,
 		UseErasure: func(ctx context.Context, asked bool) error {
 			if asked {
 				return s.UseFeature(ctx, feature.Erasure)

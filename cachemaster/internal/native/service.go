@@ -75,8 +75,10 @@ type Deps struct {
 	Uncover   func(context.Context, fsm.Mount) error
 	// BackupKeep is for how long replicas that a backup names outlast their files.
 	BackupKeep time.Duration
-	Clock      await.Clock
-	Log        *slog.Logger
+	// RepairBandwidth is upkeep.Deps.Bandwidth.
+	RepairBandwidth int64
+	Clock           await.Clock
+	Log             *slog.Logger
 }
 
 // Service changes the trees. It is safe for concurrent use.

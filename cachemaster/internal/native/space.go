@@ -2,6 +2,8 @@ package native
 
 import (
 	"context"
+	"maps"
+	"slices"
 	"sync"
 	"time"
 
@@ -9,7 +11,9 @@ import (
 	"millrace/cachemaster/internal/authz"
 	"millrace/cachemaster/internal/members"
 	"millrace/cachemaster/tree"
+	"millrace/cachemaster/upkeep"
 	"millrace/internal/access"
+	"millrace/internal/errs"
 	"millrace/ufs"
 )
 
@@ -23,9 +27,10 @@ const (
 
 // disks caches the free space of the workers' disks.
 type disks struct {
-	mu    sync.Mutex // held while they are asked
-	asked time.Time
-	free  int64
+	mu      sync.Mutex // held while they are asked
+	asked   time.Time
+	answers map[string]map[string]int64 // the last of each worker that takes replicas: its free bytes by file system
+	free    []int64                     // of each failure domain, descending
 }
 
 // Space implements api.TreeServiceServer.
@@ -44,7 +49,11 @@ func (s *Server) Space(ctx context.Context, r *api.TreeSpaceRequest) (*api.TreeS
 	if err != nil {
 		return nil, err
 	}
-	if reply.FreeBytes = s.freeBytes(ctx) / int64(copies); quota.Bytes > 0 {
+	free := s.freeByDomain(ctx)
+	if len(free) == 0 {
+		return nil, errs.Errorf(errs.Unavailable, "the free space is not known: no worker that takes replicas answers").WithHint("see `millrace doctor`")
+	}
+	if reply.FreeBytes = writable(free, copies); quota.Bytes > 0 {
 		reply.FreeBytes = min(reply.GetFreeBytes(), max(quota.Bytes-reply.GetUsedBytes(), 0))
 	}
 	if quota.Inodes > 0 {
@@ -53,26 +62,66 @@ func (s *Server) Space(ctx context.Context, r *api.TreeSpaceRequest) (*api.TreeS
 	return reply, nil
 }
 
-// freeBytes counts each disk once. A worker that does not answer takes no bytes now.
-func (s *Service) freeBytes(ctx context.Context) int64 {
+// writable returns how many bytes can be written to failure domains with this free space, in descending order.
+// No domain takes two copies. When too few have space for all copies, writes continue with a quorum.
+func writable(free []int64, copies int) int64 {
+	var rest int64
+	for _, bytes := range free {
+		rest += bytes
+	}
+	whole := rest / int64(copies)
+	for i := 0; i+1 < copies && i < len(free); i++ { // the largest take one copy of everything
+		rest -= free[i]
+		whole = min(whole, rest/int64(copies-i-1))
+	}
+	// With less than a quorum up, writers wait for the others. They do not find the disks full.
+	return max(whole, free[min(ufs.Quorum(copies), len(free))-1])
+}
+
+// freeByDomain returns the free space of the failure domains that are known to take replicas, in descending order.
+func (s *Service) freeByDomain(ctx context.Context) []int64 {
 	d := &s.disks
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if s.Clock.Now().Sub(d.asked) < spaceTTL {
+	if len(d.free) > 0 && s.Clock.Now().Sub(d.asked) < spaceTTL {
 		return d.free
 	}
+	workers := slices.DeleteFunc(s.cluster().Workers, func(w upkeep.Worker) bool { return !w.Up || w.Draining })
+	d.answers = s.askForSpace(ctx, workers, d.answers)
+	sharers, byDomain := make(map[string]int64), make(map[string]int64)
+	for _, answer := range d.answers {
+		for disk := range answer {
+			sharers[disk]++
+		}
+	}
+	for _, w := range workers {
+		for disk, free := range d.answers[w.ID] {
+			byDomain[w.Domain] += free / sharers[disk]
+		}
+	}
+	d.asked, d.free = s.Clock.Now(), slices.Sorted(maps.Values(byDomain))
+	slices.Reverse(d.free)
+	return d.free
+}
+
+// askForSpace takes the last answer of a worker that is slow.
+func (s *Service) askForSpace(ctx context.Context, workers []upkeep.Worker, last map[string]map[string]int64) map[string]map[string]int64 {
+	answers, asked := make(map[string]map[string]int64), make([]members.Worker, 0, len(workers))
+	for _, w := range workers {
+		answers[w.ID], asked = last[w.ID], append(asked, members.Worker{ID: w.ID, Address: w.Address})
+	}
 	var mu sync.Mutex
-	byDisk := make(map[string]int64)
-	_ = s.Workers.EachWithin(context.WithoutCancel(ctx), s.Members.Live(), spaceTTL, func(ctx context.Context, _ members.Worker, c api.WorkerServiceClient) error {
+	_ = s.Workers.EachWithin(context.WithoutCancel(ctx), asked, spaceTTL, func(ctx context.Context, w members.Worker, c api.WorkerServiceClient) error {
 		space, err := c.SegmentSpace(ctx, &api.SegmentSpaceRequest{})
+		if err != nil {
+			return err
+		}
 		mu.Lock()
 		defer mu.Unlock()
-		byDisk[space.GetDisk()] = space.GetFreeBytes()
-		return err
+		if answers[w.ID] = space.GetDisks(); len(space.GetDisks()) == 0 {
+			answers[w.ID] = map[string]int64{space.GetDisk(): space.GetFreeBytes()}
+		}
+		return nil
 	})
-	d.asked, d.free = s.Clock.Now(), 0
-	for _, free := range byDisk {
-		d.free += free
-	}
-	return d.free
+	return answers
 }

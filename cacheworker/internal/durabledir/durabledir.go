@@ -1,4 +1,5 @@
-// Package durabledir says whether worker.durable_dir is a place where files last.
+// Package durabledir says whether worker.durable_dir, and each of extra_durable_dirs, is a place
+// where files last.
 //
 // Invariants:
 //   - A directory whose disk is not mounted takes nothing: the mount would hide it. That is known by
@@ -10,6 +11,7 @@ package durabledir
 import (
 	"cmp"
 	"context"
+	"crypto/sha256"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -32,8 +34,9 @@ import (
 const (
 	// defaultName is that of the directory within the data directory.
 	defaultName = "segments"
-	// placeFile holds a place in the data directory.
-	placeFile = "durable-dir.json"
+	// placeFile holds a place in the data directory. That of an extra directory is named after the hash of its path.
+	placeFile      = "durable-dir.json"
+	extraPlaceFile = "durable-dir-%x.json"
 
 	// probeFile is written in the worker's folder, if the file system has no nameless files.
 	probeFile = "probe"
@@ -62,6 +65,7 @@ type place struct {
 // Dir is safe for concurrent use.
 type Dir struct {
 	cfg  Config
+	file string // has its place
 	disk *diskprobe.Monitor
 
 	mu     sync.Mutex
@@ -69,16 +73,25 @@ type Dir struct {
 	device uint64 // that the directory was on when last was found; 0 before that
 }
 
-// Open reads where the directory was, and notes where it is unless its disk is missing.
-func Open(cfg Config) *Dir {
+// Open returns the directory of cfg, and the extra ones after it.
+func Open(cfg Config, extra []string) []*Dir {
 	cfg.Path = cmp.Or(cfg.Path, filepath.Join(cfg.DataDir, defaultName))
-	d := &Dir{cfg: cfg}
+	all := []*Dir{open(cfg, placeFile)}
+	for _, cfg.Path = range extra {
+		all = append(all, open(cfg, fmt.Sprintf(extraPlaceFile, sha256.Sum224([]byte(cfg.Path)))))
+	}
+	return all
+}
+
+// open reads where the directory was, and notes where it is unless its disk is missing.
+func open(cfg Config, file string) *Dir {
+	d := &Dir{cfg: cfg, file: filepath.Join(cfg.DataDir, file)}
 	d.disk = diskprobe.New(diskprobe.Config{Dir: cfg.Path, Probe: d.probe, Timeout: probeTimeout, Log: cfg.Log})
-	if err := statefile.Read("read the place of durable_dir", d.file(), func(b []byte) error { return json.Unmarshal(b, &d.last) }); err != nil {
+	if err := statefile.Read("read the place of durable_dir", d.file, func(b []byte) error { return json.Unmarshal(b, &d.last) }); err != nil {
 		cfg.Log.Warn("this worker cannot tell whether the disk of durable_dir is mounted", "err", err)
 	}
 	if err := d.CheckMounted(); err != nil {
-		cfg.Log.Warn("this worker takes no replicas", "err", err)
+		cfg.Log.Warn("a directory takes no replicas", "err", err)
 	}
 	return d
 }
@@ -103,8 +116,6 @@ func (d *Dir) probe() error {
 		}
 	}
 }
-
-func (d *Dir) file() string { return filepath.Join(d.cfg.DataDir, placeFile) }
 
 // Folder returns the directory of this worker's segments. It may not exist yet.
 func (d *Dir) Folder() string { return filepath.Join(d.cfg.Path, d.cfg.Worker) }
@@ -188,7 +199,7 @@ func (d *Dir) record(now place) {
 		return
 	}
 	d.last = now
-	if err := statefile.WriteJSON(d.file(), now); err != nil {
+	if err := statefile.WriteJSON(d.file, now); err != nil {
 		d.cfg.Log.Warn("after a restart, this worker may not notice that the disk of durable_dir is missing", "err", err)
 	}
 }

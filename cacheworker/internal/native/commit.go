@@ -126,7 +126,7 @@ func (d *draft) beginCommit(ctx context.Context, r Request, data []byte, wanted 
 
 // outlasts reports whether the draft stays after an error of its commit.
 func (d *draft) outlasts(r Request, err error) bool {
-	return r.GetCommit().GetRetain() && d.staging == nil && errors.Is(err, errs.NoSpace)
+	return r.GetCommit().GetRetain() && d.staging == nil && errors.Is(err, errs.NoSpace) && !endsOnlyAttempt(err)
 }
 
 // reopen takes changes again. The failed commit counts as one, so that a late copy of its request starts no other.
@@ -274,14 +274,22 @@ func (d *draft) propose(ctx context.Context, r Request) (*api.TreeChangeReply, e
 		})
 		if asked && len(reply.GetRewrite()) == 0 || !errors.Is(err, errs.NoSpace) {
 			return reply, err
-		} else if d.shortage.isFutile(d.s.Node.Stall) {
-			d.outgrow(r)
 		}
-		if err := d.s.awaitSpace(ctx, &d.shortage, r.Mount.GetWriteBack(), err); err != nil {
+		if err := d.makeSpaceToCommit(ctx, r, err); err != nil {
 			return nil, err
 		}
 	}
 	return nil, ctx.Err()
+}
+
+func (d *draft) makeSpaceToCommit(ctx context.Context, r Request, full error) error {
+	if d.shouldHandOver() {
+		return d.handOver(ctx, full)
+	}
+	if d.shortage.isFutile(d.s.Node.Stall) {
+		d.outgrow(r)
+	}
+	return d.s.awaitSpace(ctx, &d.shortage, r.Mount.GetWriteBack(), full)
 }
 
 // commitBatch has a quorum sync a batch, and then the leader enter it.

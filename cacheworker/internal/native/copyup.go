@@ -55,10 +55,9 @@ func (s *Service) CopyUp(ctx context.Context, c *api.CopyUp) error {
 	return err
 }
 
-// fits reports whether a copy-up leaves the disk half of its free space.
+// fits reports whether a copy-up leaves the disks half of their free space.
 func (s *Service) fits(c *api.CopyUp) bool {
-	free, _ := s.Node.Store.Free() // a disk that fails has none
-	return c.GetVersion().GetSize() <= free/2
+	return c.GetVersion().GetSize() <= s.Node.Disks.Space().Free/2
 }
 
 // headersOf returns the properties of an object that hold for its later versions too. Bytes that

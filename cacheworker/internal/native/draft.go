@@ -128,6 +128,10 @@ func (d *draft) write(ctx context.Context, r Request, data []byte) error {
 
 // makeSpace is awaitSpace for a draft, whose own bytes may be what fills the disks.
 func (d *draft) makeSpace(ctx context.Context, r Request, full error) error {
+	if d.shouldHandOver() {
+		d.beginSaving()
+		return d.handOver(ctx, full)
+	}
 	if d.shortage.isFutile(d.s.Node.Stall) {
 		d.outgrow(r)
 	}

@@ -7,6 +7,7 @@ import (
 	"millrace/api"
 	"millrace/api/wire"
 	"millrace/block"
+	"millrace/durable/diskset"
 	"millrace/durable/replica"
 	"millrace/durable/segment"
 	"millrace/internal/errs"
@@ -19,13 +20,14 @@ type attemptError struct{ error }
 func (e attemptError) Unwrap() error { return e.error }
 
 func endsOnlyAttempt(err error) bool {
-	return errors.As(err, new(attemptError)) || errors.As(err, new(replica.UnfitError)) || errors.As(err, new(segment.DiskError)) ||
+	return errors.As(err, new(attemptError)) || errors.As(err, new(diskset.UnfitError)) || errors.As(err, new(segment.DiskError)) ||
 		errors.Is(err, errLost) || errors.Is(err, replica.ErrStopping) || errors.Is(err, errUncertain) || errors.Is(err, session.ErrUncertain)
 }
 
-// explain marks an error that may stem from the end of the worker's session. The caller has the batch to itself.
+// explain marks an error that may stem from the end of the worker's session, or from its full disks. The caller has
+// the batch to itself.
 func (d *draft) explain(err error) error {
-	if err != nil && d.isResumable() && d.batch.Expired() {
+	if err != nil && d.isResumable() && d.batch.Expired() || errors.Is(err, errs.NoSpace) && d.mayHandOver() {
 		return attemptError{err}
 	}
 	return err
@@ -68,12 +70,16 @@ func (s *Service) resume(ctx context.Context, r Request, reply *api.DraftReply) 
 	return nil
 }
 
-// checkSpace refuses a draft that the disk cannot take. One that may be too full is better than none.
+// checkSpace refuses a draft that the disks cannot take. Those that may be too full are better than none.
 func (s *Service) checkSpace(r Request) error {
-	if free, _ := s.Node.Store.Free(); r.GetSpare() && free < block.MaxSegment { // a disk that fails has none
+	space, elsewhere, ample := s.Node.Disks.Space(), s.space.elsewhere(), int64(block.MaxSegment)
+	if r.Mount.GetWriteBack() && elsewhere >= spillBytes {
+		ample = spillBytes
+	}
+	if r.GetSpare() && space.Free < ample || space.IsFull() && elsewhere > 0 {
 		return errs.NoSpace
 	}
-	return s.Node.CheckDisk()
+	return s.Node.Disks.Check()
 }
 
 // reachesSaved reads a byte from each worker that has the only replica of some saved bytes. After a failover the leader

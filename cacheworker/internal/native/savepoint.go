@@ -169,7 +169,7 @@ func (d *draft) save(ctx context.Context, r Request) error {
 	if d.mu.Lock(); s.running || d.ending {
 		return errPending
 	} else if s.awaited = false; errors.Is(s.err, errs.NoSpace) {
-		return cmp.Or(d.makeSpace(ctx, r, s.err), errPending)
+		return d.explain(cmp.Or(d.makeSpace(ctx, r, s.err), errPending))
 	}
 	return d.explain(s.err)
 }

@@ -24,6 +24,8 @@ type member struct {
 	here   bool   // it is on this host, and its socket can be seen
 	// badDisk says that the disk for its drafts of native files hangs or fails.
 	badDisk bool
+	// handsOver says that its disks are full. It passes on the drafts that need more space.
+	handsOver bool
 	// replica says that it is to keep a replica of what it is asked for.
 	replica bool
 	// optional says that it keeps this host's copy of the file, and may decline to.
@@ -73,9 +75,17 @@ func membershipOf(m *api.Membership) *membership {
 		a := w.GetAddresses()
 		id := block.WorkerID(w.GetId())
 		out.hosts[a.GetBootId()] = true
-		out.members[id] = member{id: id, data: a.GetData(), unix: a.GetUnixSocket(), bootID: a.GetBootId(), state: w.GetState(), badDisk: w.GetWrites().GetDiskFault() != ""}
+		out.members[id] = member{
+			id: id, data: a.GetData(), unix: a.GetUnixSocket(), bootID: a.GetBootId(), state: w.GetState(),
+			badDisk: w.GetWrites().GetDiskFault() != "", handsOver: w.GetWrites().GetHandsOver(),
+		}
 	}
 	return out
+}
+
+// lacksDisk reports whether a worker is a last resort for new drafts.
+func (m *membership) lacksDisk(id block.WorkerID) bool {
+	return m.members[id].badDisk || m.members[id].handsOver
 }
 
 // takesDrafts reports whether drafts may stay with a worker, or move to it.

@@ -21,7 +21,7 @@ func (r *Router) WorkerToWrite(ctx context.Context, id block.FileID) (*Worker, e
 	if err != nil {
 		return nil, err
 	}
-	avoid := func(w block.WorkerID) bool { return m.members[w].badDisk || r.workers.tripped(w) }
+	avoid := func(w block.WorkerID) bool { return m.lacksDisk(w) || r.workers.tripped(w) }
 	owners := m.owners(block.Key{File: id}, 0, r.cfg.Owners, avoid, true)
 	if len(owners) == 0 {
 		return nil, errs.E(errs.Unavailable, "", "", errors.New("the cluster has no worker"))
@@ -35,7 +35,7 @@ func (r *Router) WorkerToResume(ctx context.Context, id block.FileID, failed []b
 	if err != nil {
 		return nil, err
 	}
-	avoid := func(w block.WorkerID) bool { return m.members[w].badDisk || slices.Contains(failed, w) }
+	avoid := func(w block.WorkerID) bool { return m.lacksDisk(w) || slices.Contains(failed, w) }
 	if owners := m.owners(block.Key{File: id}, 0, len(m.placement.Workers), avoid, true); len(owners) > 0 {
 		return r.workers.get(&owners[0])
 	}

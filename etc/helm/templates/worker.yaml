@@ -26,8 +26,8 @@ capacity = "{{ .size }}B"
 {{- $v := ternary .Values.worker (omit .Values.worker "antiAffinity") $stateful }}
 {{- $config := include "millrace.workerConfig" . }}
 {{- $stores := include "millrace.underStores" . | fromJson }}
-{{- if index (.Values.config | default dict) "worker.durable_dir" }}
-{{- fail "config: worker.durable_dir might not outlive the pod: set worker.storage instead" }}
+{{- if or (index (.Values.config | default dict) "worker.durable_dir") (index (.Values.config | default dict) "worker.extra_durable_dirs") }}
+{{- fail "config: worker.durable_dir and extra_durable_dirs might not outlive the pod: set worker.storage instead" }}
 {{- end }}
 apiVersion: v1
 kind: ConfigMap

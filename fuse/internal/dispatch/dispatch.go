@@ -31,14 +31,14 @@ func (*dispatcher) Access(<-chan struct{}, *gofuse.AccessIn) gofuse.Status { ret
 // StatFs must not wait for long, since it also tells a mount that lives from one that is dead. Nobody
 // knows what a bucket has left. So a writable mount has more space than any program asks for. A read-only
 // one is full; its size is what the workers can cache, and never 0, for df would leave it out.
-func (d *dispatcher) StatFs(_ <-chan struct{}, in *gofuse.InHeader, out *gofuse.StatfsOut) gofuse.Status {
+func (d *dispatcher) StatFs(cancel <-chan struct{}, in *gofuse.InHeader, out *gofuse.StatfsOut) gofuse.Status {
 	const unit, space, names = 4096, 1 << 50, 1 << 31
 	*out = gofuse.StatfsOut{Bsize: unit, Frsize: unit, NameLen: kernel.MaxNewName, Blocks: uint64(max(d.Client.CacheCapacity()/unit, 1))}
 	if d.Look.Writes {
 		out.Blocks, out.Bfree, out.Bavail, out.Files, out.Ffree = space/unit, space/unit, space/unit, names, names
 	}
 	if d.inTree(in.NodeId) {
-		d.Trees.ShowSpace(in.NodeId, out)
+		return d.Trees.ShowSpace(cancel, in, out)
 	}
 	return gofuse.OK
 }

@@ -78,7 +78,7 @@ type Trees interface {
 	// Linking calls link, which gives one of them a name.
 	Linking(id uint64, link func() gofuse.Status) gofuse.Status
 	// ShowSpace corrects a statfs(2) by what is known of a node's under-store.
-	ShowSpace(id uint64, out *gofuse.StatfsOut)
+	ShowSpace(cancel <-chan struct{}, in *gofuse.InHeader, out *gofuse.StatfsOut) gofuse.Status
 }
 
 // WriteBack changes the path nodes that it has.

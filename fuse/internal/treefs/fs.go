@@ -19,10 +19,12 @@ import (
 const (
 	// cacheTimeout is for how long the kernel caches the names and attributes of a tree.
 	cacheTimeout = time.Second
-	// spaceTimeout bounds a statfs(2), which also tells a mount that lives from one that is dead.
-	spaceTimeout = 500 * time.Millisecond
-	maxCommitted = 8192
-	maxFoundDirs = 1024
+	// spaceTimeout bounds a statfs(2), which also tells a mount that lives from one that is dead, and
+	// firstSpaceTimeout one that has no earlier answer to show.
+	spaceTimeout      = 500 * time.Millisecond
+	firstSpaceTimeout = 8 * time.Second
+	maxCommitted      = 8192
+	maxFoundDirs      = 1024
 )
 
 // FS answers the requests about tree nodes, and implements dispatch.Trees. It gets only those whose
@@ -160,21 +162,33 @@ func (t *FS) Readlink(_ <-chan struct{}, in *gofuse.InHeader) ([]byte, gofuse.St
 }
 
 // ShowSpace shows the under-store's use, and what its quota and the workers' disks leave. If the
-// leader is slow, it shows the last answer.
-func (t *FS) ShowSpace(id uint64, out *gofuse.StatfsOut) {
-	n := t.nodes.get(id)
+// leader is slow, it shows the last answer. Without one it fails.
+func (t *FS) ShowSpace(cancel <-chan struct{}, in *gofuse.InHeader, out *gofuse.StatfsOut) gofuse.Status {
+	n := t.nodes.get(in.NodeId)
 	if n.back {
-		return
+		return gofuse.OK
 	}
-	ctx, end := context.WithTimeout(t.Req.Life, spaceTimeout)
+	timeout := firstSpaceTimeout
+	last, known := t.spaces.Load(n.mount)
+	if known {
+		timeout = spaceTimeout
+	}
+	request := t.Req.Context(cancel, in.Pid)
+	defer request.End()
+	ctx, end := context.WithTimeout(request, timeout)
 	defer end()
-	if s, err := t.Leader.Space(ctx, n.mount); err == nil {
+	s, err := t.Leader.Space(ctx, n.mount)
+	switch {
+	case err == nil:
 		t.spaces.Store(n.mount, s)
+	case known:
+		s, _ = last.(client.Space)
+	default:
+		return t.status("statfs", n, err)
 	}
-	last, _ := t.spaces.Load(n.mount)
-	s, _ := last.(client.Space)
 	unit := int64(out.Frsize)
 	out.Bfree, out.Bavail = uint64(s.FreeBytes/unit), uint64(s.FreeBytes/unit)
 	out.Blocks = uint64(max((s.UsedBytes+s.FreeBytes+unit-1)/unit, 1))
 	out.Files, out.Ffree = uint64(s.UsedInodes+s.FreeInodes), uint64(s.FreeInodes)
+	return gofuse.OK
 }

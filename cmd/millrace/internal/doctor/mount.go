@@ -36,7 +36,7 @@ func (s *section) checkMount(ctx context.Context, p fuse.Place) {
 	if err := unix.Statfs(p.MountPoint, &st); errors.Is(err, unix.ENOTCONN) {
 		s.Problem(check, "its process is gone", "umount -l "+p.MountPoint+", and mount again")
 		return
-	} else if err != nil && !errors.Is(err, unix.EACCES) {
+	} else if err != nil && !errors.Is(err, unix.EACCES) && !errors.Is(err, unix.EIO) { // EIO: the cluster has not told it the free space
 		s.Problem(check, err.Error(), "check the mount's log")
 		return
 	}
