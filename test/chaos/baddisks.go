@@ -101,13 +101,7 @@ func (w *world) killWorkersDisk(ctx context.Context, rng *rand.Rand) error {
 
 // awaitReplaced waits until the status names the disk of a worker, and no copy is missing without it.
 func (w *world) awaitReplaced(ctx context.Context, p *harness.Process, fault string) error {
-	bounded, cancel := context.WithTimeout(ctx, settle)
-	defer cancel()
-	if err := w.awaitStatus(bounded, "the disk of "+p.Name, func(st *client.Status) bool {
-		return slices.ContainsFunc(st.Workers, func(k client.WorkerStatus) bool {
-			return k.Address == p.Address("grpc") && k.Durable != nil && strings.Contains(k.Durable.Error, fault)
-		})
-	}); err != nil {
+	if err := w.awaitDurable(ctx, p, "the disk", func(d *client.DurableStatus) bool { return strings.Contains(d.Error, fault) }); err != nil {
 		return err
 	}
 	return w.repaired(ctx)

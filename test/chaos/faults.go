@@ -81,7 +81,7 @@ func (w *world) troubleWorkers(ctx context.Context, rng *rand.Rand) error {
 		}
 	}
 	if w.images != nil {
-		faults = append(faults, w.cutPower(random), w.forgetToMount, w.hangWorkersDisk, w.killWorkersDisk)
+		faults = append(faults, w.cutPower(random), w.forgetToMount, w.hangWorkersDisk, w.killWorkersDisk, w.fillSegmentsDisk, w.loseExtraDisk)
 	}
 	if w.traceable {
 		faults = append(faults, w.failWorkersDisk)
@@ -94,7 +94,8 @@ func (w *world) troubleWorkers(ctx context.Context, rng *rand.Rand) error {
 func (w *world) threatenCopies(ctx context.Context, rng *rand.Rand) error {
 	faults := []fault{w.flipReplica, w.flipState, w.flipLog, w.wipeWorker, w.startOldMasters, w.startOldWorker, w.cloneWorker}
 	if w.images != nil {
-		faults = append(faults, w.forgetToMount, w.hangLeadersDisk, w.fillLeadersDisk, w.hangWorkersDisk, w.killWorkersDisk, w.cutAllPower)
+		faults = append(faults, w.forgetToMount, w.hangLeadersDisk, w.fillLeadersDisk, w.hangWorkersDisk, w.killWorkersDisk,
+			w.fillSegmentsDisk, w.loseExtraDisk, w.cutAllPower)
 	}
 	for _, f := range faults {
 		if err := w.troubleOnce(ctx, rng, f); err != nil {
