@@ -3,9 +3,8 @@
 // them to the secondaries (primary.go). It receives those of other primaries (serve.go), reads
 // from the nearest replica (read.go), and copies, checks and compacts for the leader (upkeep.go).
 // It turns cold segments into shards and rebuilds those (encode.go), and reads from them (shards.go).
-// It reports on its disks (disks.go), whose files package diskset has.
-// The leader and the other workers are interfaces, so that a
-// simulation can run whole clusters.
+// It reports on its disks (disks.go), whose files package diskset has. The leader and the other
+// workers are interfaces, so that a simulation can run whole clusters.
 //
 // Invariants:
 //   - One run of one worker appends to a segment, so each replica is a prefix of the same bytes.
