@@ -20,16 +20,16 @@ func keeperOf(copies int, workers string) *Keeper {
 	k := New(Deps{Cluster: func() Cluster { return c }})
 	for w := range strings.FieldsSeq(workers) {
 		id, state, _ := strings.Cut(w, ":")
-		k.absent[id] = map[string]int{"late": 1, "silent": urgentTicks, "gone": silentTicks, "hangs": silentTicks, "restarts": restartTicks - 1, "boots": restartTicks - 1, "stopped": restartTicks}[state]
+		k.absent[id] = map[string]int{"late": 1, "silent": urgentTicks, "gone": silentTicks, "hangs": silentTicks, "stuck": silentTicks, "restarts": restartTicks - 1, "boots": restartTicks - 1, "stopped": restartTicks}[state]
 		k.disks[id] = &api.DiskReport{FreeBytes: 1 << 30}
 		switch state {
 		case "full":
 			k.disks[id].FreeBytes = 0
-		case "unfit":
+		case "unfit", "stuck":
 			k.disks[id].Unfit = "it is in memory"
 		}
 		c.Workers = append(c.Workers, Worker{
-			ID: id, Domain: id[:1], Up: k.absent[id] == 0, Left: state == "restarts" || state == "stopped", Unheard: state == "boots",
+			ID: id, Domain: id[:1], Up: k.absent[id] == 0, Left: state == "restarts" || state == "stopped", Unheard: state == "boots" || state == "stuck",
 			Draining: state == "drains", DiskFault: map[string]string{"hangs": "the disk hangs"}[state],
 		})
 	}
@@ -66,6 +66,7 @@ func TestAssess(t *testing.T) {
 		{3, "a1 b1 c1:silent", "a1 b1 c1", "2 readable"},
 		{3, "a1 b1 c1:gone", "a1 b1 c1", "2 readable, lacks"},
 		{3, "a1 b1 c1:hangs", "a1 b1 c1", "2 readable, lacks"},
+		{3, "a1 b1 c1:stuck", "a1 b1 c1", "2 readable, lacks"},
 		{1, "a1:hangs b1", "a1", "0 readable, lacks"},
 		{3, "a1 b1 c1:restarts", "a1 b1 c1", "2 readable"},
 		{3, "a1 b1 c1:stopped", "a1 b1 c1", "2 readable, lacks"},

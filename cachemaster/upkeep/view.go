@@ -104,6 +104,8 @@ func newView(c Cluster, absent map[string]int, disks map[string]*api.DiskReport)
 	v, layout, state := &view{Cluster: c, members: make(map[string]member, len(c.Workers))}, fnv.New64a(), fnv.New64a()
 	fmt.Fprint(layout, c.Volumes)
 	for _, w := range c.Workers {
+		// One whose disk hangs may send no heartbeats, but its renewals say that it is not merely starting.
+		w.Unheard = w.Unheard && disks[w.ID].GetUnfit() == ""
 		m := member{Worker: w, absent: absent[w.ID], disk: disks[w.ID]}
 		if v.members[w.ID] = m; !w.Up {
 			v.silent = append(v.silent, w.ID)
