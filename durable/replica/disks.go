@@ -45,7 +45,7 @@ func (n *Node) lookAtDisks(ctx context.Context) {
 		default:
 		}
 	}
-	n.disk, n.full = disk, space.IsFull()
+	n.disk = disk
 }
 
 // measure keeps the capacity up to date until ctx ends.
@@ -68,7 +68,7 @@ func (n *Node) measure(ctx context.Context) {
 func (n *Node) WasFull() bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	return n.full
+	return n.disk != nil && n.disk.GetFreeBytes() == 0 && n.disk.GetUnfit() == ""
 }
 
 // takeReport returns what the next renewal says. If that is lost, the next read finds the damage again.

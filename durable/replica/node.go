@@ -79,7 +79,6 @@ type Node struct {
 
 	mu         sync.Mutex
 	disk       *api.DiskReport // never changed in place; nil before the disks were first looked at
-	full       bool
 	capacity   int64
 	unreadable map[uint64]bool
 }

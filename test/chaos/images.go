@@ -147,11 +147,7 @@ func (w *world) forgetToMount(ctx context.Context, rng *rand.Rand) error {
 	p := w.cluster.Workers()[rng.IntN(workers)]
 	point, disk := filepath.Join(p.DataDir(), "segments"), filepath.Join(p.DataDir(), "disk")
 	w.log.HappenTo(p.Name, "a worker starts without the disk of its segments")
-	named := func(st *client.Status) bool {
-		return slices.ContainsFunc(st.Workers, func(k client.WorkerStatus) bool {
-			return k.Durable != nil && strings.Contains(k.Durable.Error, "not mounted at "+point)
-		})
-	}
+	named := func(d *client.DurableStatus) bool { return strings.Contains(d.Error, "not mounted at "+point) }
 	stop, start := func() error { return p.Terminate(settle) }, func() error { return p.Launch(ctx) }
 	for _, step := range []func() error{
 		stop,
@@ -162,7 +158,7 @@ func (w *world) forgetToMount(ctx context.Context, rng *rand.Rand) error {
 		start, stop,
 		func() error { return unix.Unmount(point, unix.MNT_DETACH) },
 		start,
-		func() error { return w.awaitStatus(ctx, "the missing disk", named) },
+		func() error { return w.awaitDurable(ctx, p, "the missing disk", named) },
 		stop,
 		func() error { return os.Remove(point) }, // which fails if anything was stored there
 		func() error {
