@@ -7,6 +7,7 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
+	"runtime"
 	"slices"
 	"strings"
 	"testing"
@@ -63,7 +64,8 @@ func TestMountsWriteBack(t *testing.T) {
 	cases := map[string]func(a, b *site){
 		"objects": objectsEnterTheTree, "unchanged": unchangedObjectsStayOut, "readers": slow(objectReadersGoOn), "bound": boundObjectIsWritten,
 		"object-locks": objectsAreLockedByInode, "names": namesFollowAtOnce, "requests": newFilesAskNoBucket, "closes": closesEndOpenStates,
-		"dropped": droppedFilesAreCommitted, "file-system": slow(fileSystemRenamesBusyDirectory), "views": slow(viewsOfWriteBack), "crossed": slow(mountsChangeOneDirectory),
+		"dropped": droppedFilesAreCommitted, "retried": retriesEndAtObjects,
+		"file-system": slow(fileSystemRenamesBusyDirectory), "views": slow(viewsOfWriteBack), "crossed": slow(mountsChangeOneDirectory),
 	}
 	for name, test := range map[string]func(a, b *site){
 		"wal-index": walIndexHasOneMount, "exits": slow(locksEndWithTheirProcess), "wal": slow(walOfTwoMounts),
@@ -287,6 +289,21 @@ func droppedFilesAreCommitted(a, _ *site) {
 	a.ok(errors.Join(err, f.Close()))
 	a.sh(`test "$(cat ../.millrace-conflicts/*/dropped/f)" = later; rm -r ../.millrace-conflicts`)
 	a.has("f", "theirs")
+}
+
+// retriesEndAtObjects: an open that the kernel repeats finds an object. The thread's next open of that name is no repetition.
+func retriesEndAtObjects(a, b *site) {
+	runtime.LockOSThread()
+	defer runtime.UnlockOSThread()
+	a.sh(`mkdir d; touch d/f`)
+	m, text := startMapper(a.t), longText()[:1<<16]
+	a.ok(a.create("f", "ours").Sync())
+	a.flushed()
+	a.seed("theirs", "f")
+	eventually(a.t, "the file has left the tree", func() error { return a.shows("f", "theirs") })
+	a.sh(`stat d/f`)
+	a.ok(os.WriteFile(b.path("d/f"), []byte(text), 0o644))
+	a.maps(m, "d/f", text)
 }
 
 func fileSystemRenamesBusyDirectory(a, b *site) {

@@ -118,10 +118,16 @@ func grownFileIsMapped(s *site) {
 		text := longText()[:(i+1)<<16]
 		s.sh(`stat f`)
 		s.ok(os.WriteFile(s.elsewhere("f"), []byte(text), 0o644))
-		f := s.open(name, os.O_RDONLY, "")
-		got, err := m.read(f, int64(len(text)), 0, int64(len(text)))
-		s.ok(errors.Join(err, sameText(name, got, text), f.Close()))
+		s.maps(m, name, text)
 	}
+}
+
+// maps requires that a file which is opened and mapped without an fstat has a text.
+func (s *site) maps(m *mapper, name, text string) {
+	s.t.Helper()
+	f := s.open(name, os.O_RDONLY, "")
+	got, err := m.read(f, int64(len(text)), 0, int64(len(text)))
+	s.ok(errors.Join(err, sameText(name, got, text), f.Close()))
 }
 
 // readersOutliveEdits reads a file that is not cached, while another host commits its head without a pause.

@@ -49,7 +49,7 @@ type retryKey struct {
 type retry struct {
 	until   time.Time
 	toWrite bool
-	missed  bool // its lookup has found nothing
+	looked  bool // its lookup is done, so the name no longer stands for any node
 }
 
 // The lock is held for put, has and remove.
@@ -127,7 +127,7 @@ func (r *Retries) Found(pid uint32, name string, node uint64) {
 	// The name stays for a moment: the kernel looks it up once more if its node has changed.
 	k := retryKey{pid: pid, name: name}
 	if x, _ := r.expected.Peek(k); pid != 0 && time.Until(x.until) > openAfterLookup {
-		r.put(k, openAfterLookup, x.toWrite)
+		r.expected.Add(k, retry{until: time.Now().Add(openAfterLookup), toWrite: x.toWrite, looked: true})
 	}
 	r.put(retryKey{pid: pid, node: node}, openAfterLookup, false)
 }
@@ -138,9 +138,16 @@ func (r *Retries) Missed(pid uint32, name string) {
 	defer r.mu.Unlock()
 	k := retryKey{pid: pid, name: name}
 	if x, ok := r.expected.Peek(k); ok {
-		x.missed = true
+		x.looked = true
 		r.expected.Add(k, x)
 	}
+}
+
+// LeftTree notes that a lookup has found an object, whose OPEN does not call Arrived.
+func (r *Retries) LeftTree(pid uint32, name string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.remove(retryKey{pid: pid, name: name})
 }
 
 // Arrived reports whether a thread that opens a node, or with 0 makes a name, was expected. Only
@@ -150,7 +157,7 @@ func (r *Retries) Arrived(pid uint32, p string, node uint64) bool {
 	defer r.mu.Unlock()
 	byName, byNode := retryKey{pid: pid, name: path.Base(p)}, retryKey{pid: pid, node: node}
 	x, _ := r.expected.Peek(byName)
-	expected := r.has(byNode) || (pid != 0 && !x.missed || node == 0) && r.has(byName)
+	expected := r.has(byNode) || (pid != 0 && !x.looked || node == 0) && r.has(byName)
 	r.remove(byName)
 	r.remove(byNode)
 	return expected
@@ -171,7 +178,7 @@ func (r *Retries) Save(held time.Time) (all []SavedRetry) {
 	defer r.mu.Unlock()
 	for _, k := range r.expected.Keys() {
 		if x, _ := r.expected.Peek(k); x.until.After(held) {
-			all = append(all, SavedRetry{k.pid, k.path, k.name, k.node, x.toWrite, x.missed, x.until.Sub(held)})
+			all = append(all, SavedRetry{k.pid, k.path, k.name, k.node, x.toWrite, x.looked, x.until.Sub(held)})
 		}
 	}
 	return all

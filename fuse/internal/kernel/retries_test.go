@@ -46,6 +46,20 @@ func TestRetryIsFollowedFromNameToNode(t *testing.T) {
 	})
 }
 
+func TestRetryDoesNotCoverOtherFilesOfItsName(t *testing.T) {
+	for result, lookup := range map[string]func(*Retries){
+		"another node": func(r *Retries) { r.Found(7, "f", 41) },
+		"an object":    func(r *Retries) { r.LeftTree(7, "f") },
+		"nothing":      func(r *Retries) { r.Missed(7, "f") },
+	} {
+		r := NewRetries()
+		r.Expect(7, "/a/f", false)
+		if lookup(r); r.Arrived(7, "/b/f", 42) {
+			t.Errorf("after a retry that has found %s, the next open is a retry", result)
+		}
+	}
+}
+
 func TestFullTableKeepsRecentRetries(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := NewRetries()

@@ -86,10 +86,12 @@ func (b *Back) lookup(cancel <-chan struct{}, in *gofuse.InHeader, parent *node,
 	if status != gofuse.OK || out.Mode&syscall.S_IFMT != fileattr.TypeFile {
 		return status
 	}
-	if _, toWrite := b.w.Retries.Expects(in.Pid, name); !toWrite {
-		return gofuse.OK
-	}
-	if n := b.node(out.NodeId); n != nil {
+	n := b.node(out.NodeId)
+	switch expected, toWrite := b.w.Retries.Expects(in.Pid, name); {
+	case !expected || n == nil:
+	case !toWrite:
+		b.w.Retries.LeftTree(in.Pid, name)
+	default:
 		if e, _ := b.adopt("open", n, in.Pid); e != nil && b.t.Serves(e) { // else its OPEN fails
 			b.w.table.forget(n.id, 1)
 			b.t.ReplyFile(out, e, e.Asked, in.Pid)
