@@ -623,7 +623,10 @@ type LeaderReply struct {
 	ClusterId string                 `protobuf:"bytes,4,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"` // empty: it has none yet, or is an older one
 	// generation grows each time that the cluster's group is bootstrapped again, from a
 	// backup or a survivor. 0: it never was.
-	Generation    uint64 `protobuf:"varint,5,opt,name=generation,proto3" json:"generation,omitempty"`
+	Generation uint64 `protobuf:"varint,5,opt,name=generation,proto3" json:"generation,omitempty"`
+	// The ID and the Raft address of the asked master. Empty: it is an older one.
+	OwnId         string `protobuf:"bytes,6,opt,name=own_id,json=ownId,proto3" json:"own_id,omitempty"`
+	OwnRaft       string `protobuf:"bytes,7,opt,name=own_raft,json=ownRaft,proto3" json:"own_raft,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -691,6 +694,20 @@ func (x *LeaderReply) GetGeneration() uint64 {
 		return x.Generation
 	}
 	return 0
+}
+
+func (x *LeaderReply) GetOwnId() string {
+	if x != nil {
+		return x.OwnId
+	}
+	return ""
+}
+
+func (x *LeaderReply) GetOwnRaft() string {
+	if x != nil {
+		return x.OwnRaft
+	}
+	return ""
 }
 
 type ListMastersRequest struct {
@@ -1319,7 +1336,7 @@ const file_group_proto_rawDesc = "" +
 	"\x10MasterDisksEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x0f\n" +
-	"\rLeaderRequest\"\x8c\x01\n" +
+	"\rLeaderRequest\"\xbe\x01\n" +
 	"\vLeaderReply\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\x12\x14\n" +
@@ -1328,7 +1345,9 @@ const file_group_proto_rawDesc = "" +
 	"cluster_id\x18\x04 \x01(\tR\tclusterId\x12\x1e\n" +
 	"\n" +
 	"generation\x18\x05 \x01(\x04R\n" +
-	"generation\"\x14\n" +
+	"generation\x12\x15\n" +
+	"\x06own_id\x18\x06 \x01(\tR\x05ownId\x12\x19\n" +
+	"\bown_raft\x18\a \x01(\tR\aownRaft\"\x14\n" +
 	"\x12ListMastersRequest\"\xa0\x01\n" +
 	"\vGroupMember\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +

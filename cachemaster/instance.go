@@ -66,7 +66,7 @@ func (m *instance) run(ctx context.Context, ending func(error)) (err error) {
 			ended <- err
 		}
 	})
-	wg.Go(func() { ended <- m.group.WatchGeneration(background) })
+	wg.Go(func() { ended <- m.group.Watch(background) })
 
 	select {
 	case <-ctx.Done():

@@ -12,5 +12,6 @@
 //   - Entries, term, vote, snapshots and the origin have checksums, which earlier releases ignore.
 //     What does not match is never returned, applied or sent; the error is a damage.Error.
 //   - Only nodes of one generation connect to each other (see Origin).
+//   - A vote or an acknowledgement counts only for the node that gave it, whatever its address (transport.go).
 //   - A "not leader" error is returned only for a change that will never be committed.
 package consensus

@@ -67,19 +67,20 @@ type Deps struct {
 }
 
 // Node is one member of a Raft group. It is used in the order Open, Start, Close. Between
-// Open and Start only ID, Address, Empty, Failed and the methods of the generation work.
+// Open and Start only ID, Address, Empty, Locate, Failed and the methods of the generation work.
 // It is safe for concurrent use.
 type Node struct {
 	cfg   Config
 	deps  Deps
 	id    string
 	logDB *raftLog
-	trans *raft.NetworkTransport
+	trans *transport
 	conns *streamLayer
 	snaps *snapshotStore
 	conf  *raft.Config
 	raft  *raft.Raft // nil before Start
 
+	locations   atomic.Pointer[Locations]
 	disk        *diskprobe.Monitor
 	suspended   atomic.Bool
 	shortage    atomic.Uint32 // of space: 0, nearlyFull or full
@@ -96,6 +97,7 @@ type Node struct {
 func New(cfg Config, deps Deps) *Node {
 	n := &Node{cfg: cfg, deps: deps, suspensions: make(chan struct{}, 1)}
 	n.disk = n.newMonitor()
+	n.Locate(Locations{})
 	return n
 }
 
@@ -174,7 +176,8 @@ func (n *Node) Start(voters []raft.Server) (err error) {
 		return err
 	}
 	log := liveLog{checkedLog: n.logDB.checked(), node: n}
-	n.trans = raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
+	n.trans = &transport{self: n.conf.LocalID, locations: &n.locations}
+	n.trans.NetworkTransport = raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
 		Stream: n.conns, MaxPool: raftPool, Timeout: raftTimeout, Logger: n.conf.Logger,
 		// No pipelines: in one whose follower turned away, the library's sender
 		// may wait for ever, and the end of Raft for the sender. A message

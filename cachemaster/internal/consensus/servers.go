@@ -48,9 +48,24 @@ func (n *Node) Alone() bool {
 	return voters == 1 && own
 }
 
-// Readdress corrects the Raft address of a member, which differs after a start
-// on another port. Only the leader can.
+// Readdress stores the address that a member has now. Only the leader can. Raft allows no address
+// twice, so a member that had this one before is left without any, until it is readdressed too.
 func (n *Node) Readdress(id, address string) error {
+	servers, _, err := n.Servers()
+	if err != nil {
+		return err
+	}
+	for _, s := range servers {
+		if string(s.ID) != id && string(s.Address) == address {
+			if err := n.setAddress(string(s.ID), "unknown-"+string(s.ID)); err != nil {
+				return err
+			}
+		}
+	}
+	return n.setAddress(id, address)
+}
+
+func (n *Node) setAddress(id, address string) error {
 	servers, index, err := n.Servers()
 	if err != nil {
 		return err

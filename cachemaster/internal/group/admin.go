@@ -79,7 +79,10 @@ func (s *Service) Leader(context.Context, *api.LeaderRequest) (*api.LeaderReply,
 		return &api.LeaderReply{}, nil
 	}
 	id, st := s.Node.LeaderID(), s.Raft.State()
-	reply := &api.LeaderReply{Id: id, Address: st.Masters[id].GRPC, ClusterId: st.ClusterID, Generation: s.Node.Generation()}
+	reply := &api.LeaderReply{
+		Id: id, Address: st.Masters[id].GRPC, ClusterId: st.ClusterID, Generation: s.Node.Generation(),
+		OwnId: s.Node.ID(), OwnRaft: s.Node.Address(),
+	}
 	if id == s.Node.ID() {
 		reply.Address, reply.Leads = s.Raft.GRPC, s.Raft.Leading()
 	}

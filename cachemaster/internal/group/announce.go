@@ -3,6 +3,7 @@ package group
 import (
 	"context"
 	"errors"
+	"fmt"
 	"strings"
 	"time"
 
@@ -136,7 +137,7 @@ func (s *Service) Announce(ctx context.Context, r *api.AnnounceRequest) (*api.An
 	case !member, r.GetEmpty():
 		return &api.AnnounceReply{Member: member, Versions: s.Versions()}, nil
 	}
-	if err := s.Node.Readdress(r.GetId(), r.GetRaft()); err != nil {
+	if err := s.readdress(r); err != nil {
 		return nil, err
 	}
 	if self := (fsm.Master{ID: r.GetId(), GRPC: r.GetGrpc(), HTTP: r.GetHttp()}); s.Raft.State().Masters[self.ID] != self {
@@ -149,6 +150,23 @@ func (s *Service) Announce(ctx context.Context, r *api.AnnounceRequest) (*api.An
 		Member: true, Versions: s.Versions(), Builds: s.Builds.Masters(), UfsTroubles: s.OwnErrors(), Security: s.mastersSecurity(),
 		Native: s.OwnHealth(), OldImage: s.OwnEvidence(), DamagedMasters: s.DamagedMasters(), MasterDisks: s.MasterDisks(),
 	}, nil
+}
+
+// readdress stores the Raft address that a member announces, unless another master announces it too.
+func (s *Service) readdress(r *api.AnnounceRequest) error {
+	stored, _, err := s.Node.Member(r.GetId())
+	if err != nil || string(stored.Address) == r.GetRaft() {
+		return err
+	}
+	claimed := s.announced((*api.AnnounceRequest).GetRaft)
+	claimed[s.Node.ID()] = s.Node.Address()
+	for id, address := range claimed {
+		if id != r.GetId() && address == r.GetRaft() {
+			return errs.E(errs.Invalid, "announce master", r.GetId(), fmt.Errorf("master %s has the Raft address %s too", id, address)).
+				WithHint("correct master.raft_listen or master.advertise_raft")
+		}
+	}
+	return s.Node.Readdress(r.GetId(), r.GetRaft())
 }
 
 // announced returns one text of the recent announcements, by ID, where it is not empty.

@@ -65,7 +65,7 @@ func (s *Service) Enter(ctx context.Context) error {
 		if err := s.Node.JoinGeneration(f.Generation); err != nil {
 			return err
 		}
-		if err := s.checkGeneration(ctx); err != nil {
+		if err := s.survey(ctx); err != nil {
 			return err
 		}
 		return s.Node.Start(nil)

@@ -1,6 +1,6 @@
 // Package group manages the masters as a group: it bootstraps the Raft group or waits to be
-// added to it, announces this master to the leader, and serves the calls that add, remove and
-// list masters.
+// added to it, finds the other masters, announces this one to the leader, and serves the calls
+// that add, remove and list masters.
 //
 // Invariants:
 //   - An empty disk takes part in two cases only: the group is bootstrapped with it, or the

@@ -3,22 +3,17 @@ package group
 import (
 	"context"
 	"errors"
-	"time"
 
 	"millrace/api"
 	"millrace/cachemaster/internal/consensus"
 	"millrace/internal/errs"
 	"millrace/internal/rpcerr"
-	"millrace/internal/wait"
 )
 
 // A cluster keeps its ID when its masters are restored or recovered, since the workers' caches
 // belong to it, but its Raft group gets a new generation (consensus.Origin). An empty disk takes
 // the leader's generation before it takes part. A master that meets a later one stops for good,
 // so that it serves nobody from the old state.
-
-// generationInterval is how often a master asks the others for their generation.
-const generationInterval = 2 * time.Second
 
 // findLeader returns what the leader says of itself. A master that is being rebuilt takes only that of its own cluster.
 func (s *Service) findLeader(ctx context.Context) (*api.LeaderReply, error) {
@@ -33,31 +28,17 @@ func (s *Service) findLeader(ctx context.Context) (*api.LeaderReply, error) {
 	})
 }
 
-// WatchGeneration returns when ctx ends, or with the reason why this master must.
-func (s *Service) WatchGeneration(ctx context.Context) (err error) {
-	for err == nil && wait.For(ctx, generationInterval) == nil {
-		if s.Raft.Running() {
-			err = s.checkGeneration(ctx)
-		}
-	}
-	return err
-}
-
 // checkGeneration fails if another master of this cluster is of a later generation, and notes
 // that on the disk. A master that only waits to be added goes over to it instead.
-func (s *Service) checkGeneration(ctx context.Context) error {
-	st, others := s.Raft.State(), s.others()
-	if len(s.Voters) == 0 && len(st.Masters) < 2 {
-		return nil // the masters that a single one knows of may be another cluster's
-	}
-	for i, says := range s.Peers.Survey(ctx, others) {
+func (s *Service) checkGeneration(others []string, replies []*api.LeaderReply) error {
+	for i, says := range replies {
 		if says.GetGeneration() <= s.Node.Generation() {
 			continue
 		}
 		if fresh, err := s.Node.Empty(); err == nil && fresh {
 			return s.Node.JoinGeneration(says.GetGeneration())
 		}
-		if says.GetClusterId() != st.ClusterID {
+		if says.GetClusterId() != s.Raft.State().ClusterID {
 			continue
 		}
 		f, err := consensus.ReadOrigin(s.DataDir)

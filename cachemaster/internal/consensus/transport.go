@@ -1,0 +1,82 @@
+package consensus
+
+import (
+	"fmt"
+	"io"
+	"slices"
+	"sync/atomic"
+
+	"github.com/hashicorp/raft"
+)
+
+// Raft's configuration has the members' addresses, and only a leader can change it. When most of
+// them have moved, it leads nowhere, and no leader could be elected to correct it. So the
+// transport prefers the addresses at which the members were found.
+
+// Locations is where other nodes are now, as they say themselves.
+type Locations struct {
+	// Members has the addresses of this group's nodes, by ID. It need not be complete.
+	Members map[string]string
+	// Foreign are the addresses of other clusters' nodes, which may have the same IDs.
+	Foreign []string
+}
+
+// Locate replaces what is known of the others. It may be called before Start.
+func (n *Node) Locate(l Locations) { n.locations.Store(&l) }
+
+// transport sends a message to where its receiver is, and takes an answer only from that node.
+// Otherwise one that has taken over another's address would be counted twice.
+type transport struct {
+	*raft.NetworkTransport
+
+	self      raft.ServerID
+	locations *atomic.Pointer[Locations]
+}
+
+// AppendEntries implements raft.Transport.
+func (t *transport) AppendEntries(id raft.ServerID, stored raft.ServerAddress, in *raft.AppendEntriesRequest, out *raft.AppendEntriesResponse) error {
+	return t.call(id, stored, out, func(to raft.ServerAddress) error { return t.NetworkTransport.AppendEntries(id, to, in, out) })
+}
+
+// RequestVote implements raft.Transport.
+func (t *transport) RequestVote(id raft.ServerID, stored raft.ServerAddress, in *raft.RequestVoteRequest, out *raft.RequestVoteResponse) error {
+	return t.call(id, stored, out, func(to raft.ServerAddress) error { return t.NetworkTransport.RequestVote(id, to, in, out) })
+}
+
+// RequestPreVote implements raft.WithPreVote.
+func (t *transport) RequestPreVote(id raft.ServerID, stored raft.ServerAddress, in *raft.RequestPreVoteRequest, out *raft.RequestPreVoteResponse) error {
+	return t.call(id, stored, out, func(to raft.ServerAddress) error { return t.NetworkTransport.RequestPreVote(id, to, in, out) })
+}
+
+// InstallSnapshot implements raft.Transport.
+func (t *transport) InstallSnapshot(id raft.ServerID, stored raft.ServerAddress, in *raft.InstallSnapshotRequest, out *raft.InstallSnapshotResponse, data io.Reader) error {
+	return t.call(id, stored, out, func(to raft.ServerAddress) error { return t.NetworkTransport.InstallSnapshot(id, to, in, out, data) })
+}
+
+// TimeoutNow implements raft.Transport.
+func (t *transport) TimeoutNow(id raft.ServerID, stored raft.ServerAddress, in *raft.TimeoutNowRequest, out *raft.TimeoutNowResponse) error {
+	return t.call(id, stored, out, func(to raft.ServerAddress) error { return t.NetworkTransport.TimeoutNow(id, to, in, out) })
+}
+
+func (t *transport) call(id raft.ServerID, stored raft.ServerAddress, answer raft.WithRPCHeader, send func(raft.ServerAddress) error) error {
+	to, known := stored, t.locations.Load()
+	if found, ok := known.Members[string(id)]; ok {
+		to = raft.ServerAddress(found)
+	}
+	switch {
+	case id == t.self:
+		return send(stored)
+	case to == t.LocalAddr():
+		return fmt.Errorf("master %s is not found: its last address, %s, is this master's now", id, to)
+	case slices.Contains(known.Foreign, string(to)):
+		return fmt.Errorf("master %s is not found: its last address, %s, is that of another cluster's master now", id, to)
+	}
+	if err := send(to); err != nil {
+		return err
+	}
+	// The answers to snapshots and to TimeoutNow have no ID, and decide no election or commit.
+	if from := string(answer.GetRPCHeader().ID); from != "" && from != string(id) {
+		return fmt.Errorf("master %s is not found: its last address, %s, is that of master %s now", id, to, from)
+	}
+	return nil
+}
