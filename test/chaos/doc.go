@@ -32,6 +32,7 @@
 //     lost or has failed, no other worker's is touched until all has three copies again.
 //   - The network: the leader alone; the leader with half of the workers;
 //     clients lose a worker; links that lose packets.
+//   - All masters and workers are killed, and each starts with the IP address of another one.
 //   - The under-stores: S3 answers 500, 503, half bodies, slowly, or ends
 //     connections; the way to it is delayed, held up, cut, and swallowed by a TCP
 //     proxy; it is away for 5 to 20 s; a DataNode and the NameNode of HDFS are killed.
@@ -44,7 +45,7 @@
 //
 // One of each of the four groups, masters, workers, under-stores and disks, goes
 // wrong at a time, so that a majority of the masters and two workers are well, and
-// most of the time all but two processes. The power cut of all and old masters are the exceptions.
+// most of the time all but two processes. The power cut of all, old masters and new addresses are the exceptions.
 // They, the other images, lost and bad disks, and flipped bits of a replica and of a master happen once more at the end.
 //
 // # What is checked

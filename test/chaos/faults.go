@@ -55,7 +55,7 @@ func (w *world) troubleMasters(ctx context.Context, rng *rand.Rand) error {
 	}}
 	faults := []fault{
 		w.killLeader, w.killLeader, w.kill(random), w.pause(leader), w.pause(random), w.restart(leader), w.restart(random),
-		w.wipeMaster, w.flipState, w.flipLog, w.quietly(w.startOldMasters),
+		w.wipeMaster, w.flipState, w.flipLog, w.quietly(w.startOldMasters), w.quietly(w.rotateAddresses),
 	}
 	if w.net != nil {
 		faults = append(faults, w.isolate(leader), w.isolate(random), w.splitWorkers)
@@ -92,7 +92,7 @@ func (w *world) troubleWorkers(ctx context.Context, rng *rand.Rand) error {
 // threatenCopies lets each fault that can cost native data happen once more, so that short runs
 // have them too.
 func (w *world) threatenCopies(ctx context.Context, rng *rand.Rand) error {
-	faults := []fault{w.flipReplica, w.flipState, w.flipLog, w.wipeWorker, w.startOldMasters, w.startOldWorker, w.cloneWorker}
+	faults := []fault{w.flipReplica, w.flipState, w.flipLog, w.wipeWorker, w.startOldMasters, w.startOldWorker, w.cloneWorker, w.rotateAddresses}
 	if w.images != nil {
 		faults = append(faults, w.forgetToMount, w.hangLeadersDisk, w.fillLeadersDisk, w.hangWorkersDisk, w.killWorkersDisk,
 			w.fillSegmentsDisk, w.loseExtraDisk, w.cutAllPower)

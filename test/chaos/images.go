@@ -29,10 +29,10 @@ func (w *world) awaitStatus(ctx context.Context, what string, says func(*client.
 	})
 }
 
-// eachMaster does one step after the other to all masters.
-func (w *world) eachMaster(steps ...func(*harness.Process) error) error {
+// inSteps does one step after the other to all of some processes.
+func inSteps(all []*harness.Process, steps ...func(*harness.Process) error) error {
 	for _, step := range steps {
-		for _, p := range w.cluster.Masters() {
+		for _, p := range all {
 			if err := step(p); err != nil {
 				return err
 			}
@@ -52,19 +52,19 @@ func (w *world) startOldMasters(ctx context.Context, rng *rand.Rand) error {
 		return func(p *harness.Process) error { return p.LoadImage(ctx, filepath.Join(p.Dir, name)) }
 	}
 	kill := func(p *harness.Process) error { p.Kill(); return nil }
-	if err := w.eachMaster(save("old")); err != nil {
+	if err := inSteps(w.cluster.Masters(), save("old")); err != nil {
 		return err
 	}
 	trial.Sleep(ctx, trial.Between(rng, 5*time.Second, 10*time.Second))
 	w.log.Happen("all masters start from an old image")
-	if err := w.eachMaster(kill, save("newest"), load("old"), (*harness.Process).Start); err != nil {
+	if err := inSteps(w.cluster.Masters(), kill, save("newest"), load("old"), (*harness.Process).Start); err != nil {
 		return err
 	}
 	if err := w.awaitStatus(ctx, "the old image", func(st *client.Status) bool { return st.OldImage != "" }); err != nil {
 		return err
 	}
 	trial.Sleep(ctx, trial.Between(rng, 0, 3*time.Second))
-	if err := w.eachMaster(kill, load("newest"), (*harness.Process).Start); err != nil {
+	if err := inSteps(w.cluster.Masters(), kill, load("newest"), (*harness.Process).Start); err != nil {
 		return err
 	}
 	for _, p := range slices.Concat(w.cluster.Masters(), w.cluster.Workers()) {

@@ -75,7 +75,7 @@ func (w *world) cutAllPower(ctx context.Context, rng *rand.Rand) error {
 func (w *world) cutPowerOf(ctx context.Context, rng *rand.Rand, all ...*harness.Process) error {
 	ctx, cancel := context.WithTimeout(ctx, settle)
 	defer cancel()
-	for _, step := range []func(*harness.Process) error{
+	return inSteps(all,
 		func(p *harness.Process) error { return w.images[p.Name].Cut() },
 		func(p *harness.Process) error { p.Kill(); return w.net.Reboot(p.Name) },
 		func(p *harness.Process) error {
@@ -84,14 +84,7 @@ func (w *world) cutPowerOf(ctx context.Context, rng *rand.Rand, all ...*harness.
 		},
 		(*harness.Process).Start,
 		func(p *harness.Process) error { return p.Ready(ctx) },
-	} {
-		for _, p := range all {
-			if err := step(p); err != nil {
-				return err
-			}
-		}
-	}
-	return nil
+	)
 }
 
 // failLeadersDisk lets the disk of the leader fail until it is replaced by one

@@ -131,5 +131,5 @@ func (w *world) checkNative(ctx context.Context) error {
 		return err
 	}
 	w.log.Say("fsck finds nothing")
-	return w.eachMaster(noDamage)
+	return inSteps(w.cluster.Masters(), noDamage)
 }

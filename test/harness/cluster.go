@@ -144,8 +144,10 @@ func (c *Cluster) Workers() []*Process {
 
 // Addresses returns the masters' gRPC addresses.
 func (c *Cluster) Addresses() []string {
+	c.mu.Lock()
+	defer c.mu.Unlock()
 	var list []string
-	for _, m := range c.Masters() {
+	for _, m := range c.masters {
 		list = append(list, m.Address("grpc"))
 	}
 	return list

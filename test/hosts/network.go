@@ -136,6 +136,22 @@ func (n *Network) Reboot(name string) error {
 	return os.WriteFile(n.hosts[name].bootID, []byte(newBootID()), 0o600)
 }
 
+// Renumber gives the hosts whose IP addresses are keys of plan its values, which are in the same /24.
+// Nothing else happens to the network meanwhile.
+func (n *Network) Renumber(ctx context.Context, plan map[string]string) error {
+	var list []error
+	for _, h := range n.hosts {
+		if to, moves := plan[h.address]; moves {
+			list = append(list, h.run(ctx, "ip", "addr", "del", h.address+"/24", "dev", "eth0"), h.run(ctx, "ip", "addr", "add", to+"/24", "dev", "eth0"))
+			h.address = to
+		}
+	}
+	for _, h := range n.hosts {
+		list = append(list, h.run(ctx, "ip", "neigh", "flush", "dev", "eth0"))
+	}
+	return errors.Join(append(list, command(ctx, "ip", "neigh", "flush", "dev", "br0"))...)
+}
+
 // inside is a command that runs on the host.
 func (h *host) inside(args ...string) []string {
 	return append([]string{"nsenter", "--net=" + h.namespace()}, args...)
