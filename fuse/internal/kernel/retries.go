@@ -143,13 +143,6 @@ func (r *Retries) Missed(pid uint32, name string) {
 	}
 }
 
-// LeftTree notes that a lookup has found an object, whose OPEN does not call Arrived.
-func (r *Retries) LeftTree(pid uint32, name string) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.remove(retryKey{pid: pid, name: name})
-}
-
 // Arrived reports whether a thread that opens a node, or with 0 makes a name, was expected. Only
 // a thread that is known may arrive without a lookup, as by a descriptor in /proc.
 func (r *Retries) Arrived(pid uint32, p string, node uint64) bool {

@@ -49,7 +49,6 @@ func TestRetryIsFollowedFromNameToNode(t *testing.T) {
 func TestRetryDoesNotCoverOtherFilesOfItsName(t *testing.T) {
 	for result, lookup := range map[string]func(*Retries){
 		"another node": func(r *Retries) { r.Found(7, "f", 41) },
-		"an object":    func(r *Retries) { r.LeftTree(7, "f") },
 		"nothing":      func(r *Retries) { r.Missed(7, "f") },
 	} {
 		r := NewRetries()

@@ -90,7 +90,7 @@ func (b *Back) lookup(cancel <-chan struct{}, in *gofuse.InHeader, parent *node,
 	switch expected, toWrite := b.w.Retries.Expects(in.Pid, name); {
 	case !expected || n == nil:
 	case !toWrite:
-		b.w.Retries.LeftTree(in.Pid, name)
+		b.w.Retries.Found(in.Pid, name, n.id)
 	default:
 		if e, _ := b.adopt("open", n, in.Pid); e != nil && b.t.Serves(e) { // else its OPEN fails
 			b.w.table.forget(n.id, 1)

@@ -97,6 +97,7 @@ func (f *FS) openNode(ctx context.Context, n *node, pid uint32, noatime bool) (*
 			return nil, "", f.Faults.Status("open", n.path(), err)
 		case o != nil:
 			f.Retries.Served(pid, n.path())
+			f.Retries.Arrived(pid, n.path(), n.id) // a file of a tree may have sent it here
 			return o, why, gofuse.OK
 		}
 	}
