@@ -750,7 +750,7 @@ func (*ListMastersRequest) Descriptor() ([]byte, []int) {
 type GroupMember struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Id      string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
-	Address string                 `protobuf:"bytes,2,opt,name=address,proto3" json:"address,omitempty"` // gRPC; empty: it was never heard of
+	Address string                 `protobuf:"bytes,2,opt,name=address,proto3" json:"address,omitempty"` // gRPC; empty: it was never heard of, or another master has taken it
 	Raft    string                 `protobuf:"bytes,3,opt,name=raft,proto3" json:"raft,omitempty"`
 	// "leader", "follower", "silent" (not heard of for 3 s), "empty" (its disk
 	// is, though the group counts on it: remove and add it), "damaged" (it is

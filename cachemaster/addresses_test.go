@@ -73,6 +73,11 @@ func TestAllMastersMove(t *testing.T) {
 			_, l := g.leader()
 			l.mount(t, "/new", "mem://a", nil)
 			g.awaitMounts(2)
+			for i := range g.up {
+				if absent := l.m.store.State().Masters["m0"].GRPC; absent == g.deps[i].GRPC.Addr().String() {
+					t.Errorf("m%d would answer for m0 too, at %s", i, absent)
+				}
+			}
 			g.start(0)
 			g.awaitMounts(2)
 		})

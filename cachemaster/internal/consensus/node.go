@@ -87,6 +87,8 @@ type Node struct {
 	suspensions chan struct{}
 	allocating  sync.Mutex // see diskFull
 
+	changing sync.Mutex // for a change of the members, so that a new address brings no removed one back
+
 	verifyMu sync.Mutex
 	next     *verification // not begun yet
 	verifier bool          // a goroutine runs

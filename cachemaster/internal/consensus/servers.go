@@ -51,6 +51,8 @@ func (n *Node) Alone() bool {
 // Readdress stores the address that a member has now. Only the leader can. Raft allows no address
 // twice, so a member that had this one before is left without any, until it is readdressed too.
 func (n *Node) Readdress(id, address string) error {
+	n.changing.Lock()
+	defer n.changing.Unlock()
 	servers, _, err := n.Servers()
 	if err != nil {
 		return err
@@ -65,6 +67,7 @@ func (n *Node) Readdress(id, address string) error {
 	return n.setAddress(id, address)
 }
 
+// setAddress needs n.changing.
 func (n *Node) setAddress(id, address string) error {
 	servers, index, err := n.Servers()
 	if err != nil {
@@ -92,18 +95,24 @@ func (n *Node) Barrier() error {
 
 // AddNonvoter lets a master have the log, without a vote.
 func (n *Node) AddNonvoter(id, address string) error {
+	n.changing.Lock()
+	defer n.changing.Unlock()
 	err := n.raft.AddNonvoter(raft.ServerID(id), raft.ServerAddress(address), 0, n.cfg.ApplyTimeout).Error()
 	return n.changed(err, "add master", id)
 }
 
 // AddVoter gives an admitted master its vote.
 func (n *Node) AddVoter(id, address string) error {
+	n.changing.Lock()
+	defer n.changing.Unlock()
 	err := n.raft.AddVoter(raft.ServerID(id), raft.ServerAddress(address), 0, n.cfg.ApplyTimeout).Error()
 	return n.changed(err, "add master", id)
 }
 
 // Remove takes a master out of the group.
 func (n *Node) Remove(id string) error {
+	n.changing.Lock()
+	defer n.changing.Unlock()
 	return n.changed(n.raft.RemoveServer(raft.ServerID(id), 0, n.cfg.ApplyTimeout).Error(), "remove master", id)
 }
 

@@ -33,6 +33,12 @@ type transport struct {
 	locations *atomic.Pointer[Locations]
 }
 
+// EncodePeer implements raft.Transport. A node remembers by it whom it has voted for, so it must differ
+// between two that have had one address. Nobody dials it.
+func (*transport) EncodePeer(id raft.ServerID, address raft.ServerAddress) []byte {
+	return fmt.Appendf(nil, "%s@%s", id, address)
+}
+
 // AppendEntries implements raft.Transport.
 func (t *transport) AppendEntries(id raft.ServerID, stored raft.ServerAddress, in *raft.AppendEntriesRequest, out *raft.AppendEntriesResponse) error {
 	return t.call(id, stored, out, func(to raft.ServerAddress) error { return t.NetworkTransport.AppendEntries(id, to, in, out) })

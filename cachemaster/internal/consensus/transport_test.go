@@ -1,6 +1,7 @@
 package consensus
 
 import (
+	"bytes"
 	"io"
 	"strings"
 	"sync/atomic"
@@ -31,6 +32,15 @@ func voter(t *testing.T, id string) (_ *raft.NetworkTransport, asked *atomic.Int
 	}()
 	t.Cleanup(func() { <-done; must.OK(t, trans.Close()) })
 	return trans, asked
+}
+
+// The library grants a vote again to whoever encodes as the candidate that got it.
+func TestSuccessorAtAnAddressIsAnotherCandidate(t *testing.T) {
+	t.Parallel()
+	var trans transport
+	if a, b := trans.EncodePeer("a", "host:1"), trans.EncodePeer("b", "host:1"); bytes.Equal(a, b) {
+		t.Errorf("both are %q", a)
+	}
 }
 
 func TestVotesCountOnlyForWhoGaveThem(t *testing.T) {

@@ -190,8 +190,7 @@ func (s *Service) AddMaster(ctx context.Context, r *api.AddMasterRequest) (*api.
 	if err := s.Node.AddVoter(id, a.GetRaft()); err != nil {
 		return nil, err
 	}
-	_, err = s.Raft.Apply(ctx, fsm.Command{RegisterMaster: &fsm.Master{ID: id, GRPC: a.GetGrpc(), HTTP: a.GetHttp()}})
-	return &api.AddMasterReply{}, err
+	return &api.AddMasterReply{}, s.Raft.Register(ctx, fsm.Master{ID: id, GRPC: a.GetGrpc(), HTTP: a.GetHttp()})
 }
 
 // awaitCaughtUp waits until a master has applied what this one has now.

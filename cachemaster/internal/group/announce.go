@@ -137,13 +137,8 @@ func (s *Service) Announce(ctx context.Context, r *api.AnnounceRequest) (*api.An
 	case !member, r.GetEmpty():
 		return &api.AnnounceReply{Member: member, Versions: s.Versions()}, nil
 	}
-	if err := s.readdress(r); err != nil {
+	if err := s.readdress(ctx, r); err != nil {
 		return nil, err
-	}
-	if self := (fsm.Master{ID: r.GetId(), GRPC: r.GetGrpc(), HTTP: r.GetHttp()}); s.Raft.State().Masters[self.ID] != self {
-		if _, err := s.Raft.Apply(ctx, fsm.Command{RegisterMaster: &self}); err != nil {
-			return nil, err
-		}
 	}
 	s.Builds.PutMaster(s.Node.ID(), s.build())
 	return &api.AnnounceReply{
@@ -152,21 +147,37 @@ func (s *Service) Announce(ctx context.Context, r *api.AnnounceRequest) (*api.An
 	}, nil
 }
 
-// readdress stores the Raft address that a member announces, unless another master announces it too.
-func (s *Service) readdress(r *api.AnnounceRequest) error {
+// readdress stores the addresses that a member announces, unless another master announces one of them too.
+func (s *Service) readdress(ctx context.Context, r *api.AnnounceRequest) error {
 	stored, _, err := s.Node.Member(r.GetId())
-	if err != nil || string(stored.Address) == r.GetRaft() {
+	if err != nil {
 		return err
 	}
-	claimed := s.announced((*api.AnnounceRequest).GetRaft)
-	claimed[s.Node.ID()] = s.Node.Address()
-	for id, address := range claimed {
-		if id != r.GetId() && address == r.GetRaft() {
-			return errs.E(errs.Invalid, "announce master", r.GetId(), fmt.Errorf("master %s has the Raft address %s too", id, address)).
-				WithHint("correct master.raft_listen or master.advertise_raft")
+	if string(stored.Address) != r.GetRaft() || s.Raft.State().Masters[r.GetId()].GRPC != r.GetGrpc() {
+		if other := s.rivalOf(r); other != "" {
+			err := errs.E(errs.Invalid, "announce master", r.GetId(), fmt.Errorf("master %s has the address %s or %s too", other, r.GetGrpc(), r.GetRaft())).
+				WithHint("correct their listen and advertise keys")
+			s.Log.WarnContext(ctx, "two masters have one address", "error", err)
+			return err
+		}
+		if err := s.Node.Readdress(r.GetId(), r.GetRaft()); err != nil {
+			return err
 		}
 	}
-	return s.Node.Readdress(r.GetId(), r.GetRaft())
+	return s.Raft.Register(ctx, fsm.Master{ID: r.GetId(), GRPC: r.GetGrpc(), HTTP: r.GetHttp()})
+}
+
+// rivalOf returns the ID of a running master that has an address of an announcement too, or "".
+func (s *Service) rivalOf(r *api.AnnounceRequest) string {
+	if r.GetRaft() == s.Node.Address() || r.GetGrpc() == s.Raft.GRPC {
+		return s.Node.ID()
+	}
+	for _, id := range s.Announcements.IDs() {
+		if a, _ := s.Announcements.Recent(id); id != r.GetId() && (a.GetRaft() == r.GetRaft() || a.GetGrpc() == r.GetGrpc()) {
+			return id
+		}
+	}
+	return ""
 }
 
 // announced returns one text of the recent announcements, by ID, where it is not empty.

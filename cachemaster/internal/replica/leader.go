@@ -100,12 +100,28 @@ func (r *Replica) tryEstablish(ctx context.Context) error {
 			return err
 		}
 	}
-	if self := (fsm.Master{ID: r.ID(), GRPC: r.GRPC, HTTP: r.HTTP}); r.State().Masters[self.ID] != self {
-		if _, err := r.Apply(ctx, fsm.Command{RegisterMaster: &self}); err != nil {
-			return err
-		}
+	if err := r.Register(ctx, fsm.Master{ID: r.ID(), GRPC: r.GRPC, HTTP: r.HTTP}); err != nil {
+		return err
 	}
 	return r.Node.Readdress(r.ID(), r.Node.Address())
+}
+
+// Register records a master's addresses. One that had its gRPC address before is left without any
+// until it announces itself, so that no master answers for two.
+func (r *Replica) Register(ctx context.Context, m fsm.Master) error {
+	known := r.State().Masters
+	if known[m.ID] == m {
+		return nil
+	}
+	for id, other := range known {
+		if id != m.ID && other.GRPC == m.GRPC {
+			if _, err := r.Apply(ctx, fsm.Command{RegisterMaster: &fsm.Master{ID: id}}); err != nil {
+				return err
+			}
+		}
+	}
+	_, err := r.Apply(ctx, fsm.Command{RegisterMaster: &m})
+	return err
 }
 
 // BeginEpoch commits a new epoch. The cluster uses feature.Epochs.
