@@ -126,7 +126,7 @@ type Config struct {
 	// Job bounds a job's bookkeeping.
 	Job loadjob.Config `toml:"job"`
 
-	// WorkerTimeout is how long a worker may take to answer a question.
+	// WorkerTimeout is how long a worker may leave a request unanswered without making progress on it.
 	WorkerTimeout size.Duration `toml:"worker_timeout"`
 	// MaxClients is the number of mounts and programs with the SDK whose
 	// counters are kept, including those that are gone.

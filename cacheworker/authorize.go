@@ -229,7 +229,8 @@ func mastersOnly(t security.Transport, refusal func() error) []grpc.ServerOption
 		if err := t.Admit(c, security.Master); err != nil {
 			return t.Refuse(c, path.Base(method), "", err)
 		}
-		if why := refusal(); why != nil && !strings.HasPrefix(method, "/"+api.WorkerService_ServiceDesc.ServiceName+"/") {
+		ofCache := strings.HasPrefix(method, "/"+api.WorkerService_ServiceDesc.ServiceName+"/") || method == api.ProgressService_GetProgress_FullMethodName
+		if why := refusal(); why != nil && !ofCache {
 			return errs.Errorf(errs.Unavailable, "%s", why.Error())
 		}
 		return nil

@@ -19,13 +19,13 @@ type rpc struct {
 }
 
 // Drop implements api.WorkerServiceServer.
-func (s rpc) Drop(_ context.Context, in *api.DropRequest) (*api.DropReply, error) {
+func (s rpc) Drop(ctx context.Context, in *api.DropRequest) (*api.DropReply, error) {
 	mounts, out := []uint64{in.GetMountId()}, &api.DropReply{}
 	if in.GetMountId() == 0 {
 		mounts = s.w.mounts.Removed()
 	}
 	for _, id := range mounts {
-		files, bytes, err := s.w.tier.Drop(id, string(in.GetPath()))
+		files, bytes, err := s.w.tier.DropContext(ctx, id, string(in.GetPath()))
 		if err != nil {
 			return nil, errs.Wrap(err, "drop", string(in.GetPath()))
 		}
@@ -61,8 +61,8 @@ func (s rpc) Cached(_ context.Context, in *api.CachedRequest) (*api.CachedReply,
 }
 
 // CachedUsage implements api.WorkerServiceServer.
-func (s rpc) CachedUsage(_ context.Context, in *api.CachedUsageRequest) (*api.CachedUsageReply, error) {
-	files, bytes := s.w.tier.Usage(in.GetMountId(), string(in.GetPath()))
+func (s rpc) CachedUsage(ctx context.Context, in *api.CachedUsageRequest) (*api.CachedUsageReply, error) {
+	files, bytes := s.w.tier.UsageContext(ctx, in.GetMountId(), string(in.GetPath()))
 	return &api.CachedUsageReply{Files: int64(files), Bytes: bytes}, nil
 }
 

@@ -178,10 +178,11 @@ func (t *ruleTable) run(ctx context.Context, log *slog.Logger) {
 }
 
 // ApplyRules implements api.WorkerServiceServer.
-func (s rpc) ApplyRules(_ context.Context, in *api.ApplyRulesRequest) (*api.ApplyRulesReply, error) {
+func (s rpc) ApplyRules(ctx context.Context, in *api.ApplyRulesRequest) (*api.ApplyRulesReply, error) {
 	if ours := s.w.identity.current().ClusterID; in.GetClusterId() != ours {
 		return nil, errs.E(errs.Invalid, "apply rules", "", fmt.Errorf("they are of cluster %s, and this worker is of %q", in.GetClusterId(), ours))
 	}
+	defer s.w.tier.FollowRules(ctx)()
 	err := errors.Join(s.w.rules.take(in.GetRules()), s.w.rules.save())
 	s.w.rules.apply()
 	return &api.ApplyRulesReply{}, err
@@ -197,6 +198,6 @@ func (s rpc) RuleUsage(context.Context, *api.RuleUsageRequest) (*api.RuleUsageRe
 }
 
 // PinnedUsage implements api.WorkerServiceServer.
-func (s rpc) PinnedUsage(_ context.Context, in *api.PinnedUsageRequest) (*api.PinnedUsageReply, error) {
-	return &api.PinnedUsageReply{Bytes: s.w.tier.Pinned(in.GetMountId(), string(in.GetPath()))}, nil
+func (s rpc) PinnedUsage(ctx context.Context, in *api.PinnedUsageRequest) (*api.PinnedUsageReply, error) {
+	return &api.PinnedUsageReply{Bytes: s.w.tier.PinnedContext(ctx, in.GetMountId(), string(in.GetPath()))}, nil
 }

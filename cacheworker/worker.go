@@ -35,6 +35,7 @@ import (
 	"millrace/internal/access"
 	"millrace/internal/errs"
 	"millrace/internal/fairshare"
+	"millrace/internal/longcall"
 	"millrace/internal/rpcconn"
 	"millrace/internal/security"
 	"millrace/internal/tracing"
@@ -295,7 +296,7 @@ const maxRPCConnections = 4096
 // owner's to flush, after Run. Each step takes its bounded time; a request to an
 // under-store that neither answers nor can be canceled is left behind.
 func (w *Worker) Run(ctx context.Context) error {
-	rpcs := grpc.NewServer(append(rpcconn.ServerOptions(w.deps.Security), mastersOnly(w.deps.Security, w.masters.Refusal)...)...) //nolint:contextcheck // each call has its own
+	rpcs := longcall.NewServer(append(rpcconn.ServerOptions(w.deps.Security), mastersOnly(w.deps.Security, w.masters.Refusal)...)...) //nolint:contextcheck // each call has its own
 	api.RegisterWorkerServiceServer(rpcs, rpc{w: w})
 	api.RegisterReplicaServiceServer(rpcs, w.native.Node)
 	api.RegisterUploadServiceServer(rpcs, w.uploads)

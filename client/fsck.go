@@ -10,6 +10,7 @@ import (
 	"millrace/api"
 	"millrace/client/internal/leader"
 	"millrace/internal/errs"
+	"millrace/internal/longcall"
 )
 
 // Copies says where the bytes of a native file are kept, as far as the masters know.
@@ -155,6 +156,8 @@ func (c *Client) Fsck(ctx context.Context, o FsckOptions, found func(FsckFinding
 	var s *api.FsckSummary
 	var broken error // after a finding, which another attempt would repeat
 	err = c.masters.Retry(ctx, leader.Always, func(ctx context.Context, cc *grpc.ClientConn) error {
+		ctx, stop := longcall.Follow(ctx, cc)
+		defer stop()
 		var reply *api.FsckReply
 		stream, err := api.NewFsckServiceClient(cc).Fsck(ctx, request)
 		if err == nil {

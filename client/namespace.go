@@ -17,9 +17,11 @@ import (
 	"millrace/api"
 	"millrace/client/internal/leader"
 	"millrace/internal/errs"
+	"millrace/internal/longcall"
 )
 
-// subtreeTimeout bounds calls that walk a tree, which take longer than others.
+// subtreeTimeout is how long a call that walks a tree may go without progress. Masters of earlier
+// releases report none.
 const subtreeTimeout = 15 * time.Minute
 
 // clean checks a namespace path.
@@ -344,10 +346,9 @@ func (c *Client) UsageWith(ctx context.Context, p string, o UsageOptions) (Usage
 	}
 	var u Usage
 	var leftOut []*api.LeftOut
-	ctx, cancel := context.WithTimeout(ctx, subtreeTimeout)
-	defer cancel()
+	request := &api.UsageRequest{Path: []byte(p), WithLeftOut: o.LeftOut != nil, MaxFiles: o.MaxFiles}
 	err = c.masters.Retry(ctx, leader.Always, func(ctx context.Context, cc *grpc.ClientConn) error {
-		reply, err := api.NewNamespaceServiceClient(cc).Usage(ctx, &api.UsageRequest{Path: []byte(p), WithLeftOut: o.LeftOut != nil, MaxFiles: o.MaxFiles})
+		reply, err := api.NewNamespaceServiceClient(longcall.Conn(cc, subtreeTimeout)).Usage(ctx, request)
 		if err != nil {
 			return err
 		}
@@ -365,18 +366,16 @@ func (c *Client) UsageWith(ctx context.Context, p string, o UsageOptions) (Usage
 	return u, errs.Wrap(err, "usage", p)
 }
 
-// Free drops the cached pages at and below a path from every live worker. It
-// is not repeated when its outcome is unknown.
+// Free drops the cached pages at and below a path from every live worker. It takes as long as
+// they make progress, and stops when ctx ends. It is not repeated when its outcome is unknown.
 func (c *Client) Free(ctx context.Context, p string) (Freed, error) {
 	p, err := clean("free", p)
 	if err != nil {
 		return Freed{}, err
 	}
 	var out Freed
-	ctx, cancel := context.WithTimeout(ctx, subtreeTimeout)
-	defer cancel()
 	err = c.masters.Retry(ctx, leader.IfRefused, func(ctx context.Context, cc *grpc.ClientConn) error {
-		reply, err := api.NewNamespaceServiceClient(cc).Free(ctx, &api.FreeRequest{Path: []byte(p)})
+		reply, err := api.NewNamespaceServiceClient(longcall.Conn(cc, subtreeTimeout)).Free(ctx, &api.FreeRequest{Path: []byte(p)})
 		if err != nil {
 			return err
 		}
@@ -394,7 +393,7 @@ func (c *Client) AddUFS(ctx context.Context, p, uri string, options map[string]s
 	}
 	var out UFSMount
 	req := &api.AddUFSRequest{Path: []byte(p), Uri: uri, Options: options, IdempotencyKey: rand.Text()}
-	err = c.masters.CallFor(ctx, c.lookTimeout(), "add under-store", p, func(ctx context.Context, cc *grpc.ClientConn) error {
+	err = c.masters.CallLong(ctx, c.lookTimeout(), "add under-store", p, func(ctx context.Context, cc grpc.ClientConnInterface) error {
 		reply, err := api.NewUFSServiceClient(cc).AddUFS(ctx, req)
 		if err == nil {
 			out = mountOf(reply.GetMount())

@@ -209,7 +209,7 @@ func (c *Client) CachedAt(ctx context.Context, p string) (Cached, error) {
 		return Cached{}, err
 	}
 	var reply *api.CachedAtReply
-	err = c.masters.Call(ctx, op, p, func(ctx context.Context, cc *grpc.ClientConn) (err error) {
+	err = c.masters.CallLong(ctx, c.cfg.CallTimeout.Std(), op, p, func(ctx context.Context, cc grpc.ClientConnInterface) (err error) {
 		reply, err = api.NewOverviewServiceClient(cc).CachedAt(ctx, &api.CachedAtRequest{Path: []byte(p)})
 		return leader.ExplainUnknown(ctx, cc, err)
 	})

@@ -16,7 +16,7 @@ import (
 	"millrace/internal/errs"
 )
 
-// rulesTimeout bounds a call about rules, for which the leader asks all workers and
+// rulesTimeout is how long a call about rules may go without progress. The leader asks all workers and
 // may look at an under-store.
 const rulesTimeout = 90 * time.Second
 
@@ -147,7 +147,7 @@ func (c *Client) RulesAt(ctx context.Context, p string) (out RulesInForce, err e
 
 // callRules calls the leader. It is errs.Unsupported if that is too old for rules.
 func (c *Client) callRules(ctx context.Context, op, p string, call func(context.Context, api.RulesServiceClient) error) error {
-	return c.masters.CallFor(ctx, rulesTimeout, op, p, func(ctx context.Context, cc *grpc.ClientConn) error {
+	return c.masters.CallLong(ctx, rulesTimeout, op, p, func(ctx context.Context, cc grpc.ClientConnInterface) error {
 		err := call(ctx, api.NewRulesServiceClient(cc))
 		if errs.KindOf(err) != errs.Unsupported || !strings.Contains(err.Error(), "unknown service") {
 			return err

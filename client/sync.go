@@ -8,6 +8,7 @@ import (
 	"millrace/api"
 	"millrace/client/internal/leader"
 	"millrace/internal/errs"
+	"millrace/internal/longcall"
 )
 
 // Synced is what a sync found, and who has heard of it.
@@ -55,6 +56,8 @@ func (c *Client) Sync(ctx context.Context, p string) (Synced, error) {
 	}
 	var reply *api.SyncReply
 	err = c.masters.Retry(ctx, leader.Always, func(ctx context.Context, cc *grpc.ClientConn) (err error) {
+		ctx, stop := longcall.Follow(ctx, cc)
+		defer stop()
 		reply, err = api.NewNoticeServiceClient(cc).Sync(ctx, &api.SyncRequest{Path: []byte(p)})
 		return leader.ExplainUnknown(ctx, cc, err)
 	})

@@ -105,7 +105,7 @@ func (c *Client) removeUFS(ctx context.Context, p string, free bool) (Freed, err
 	}
 	out := Freed{Path: p}
 	req := &api.RemoveUFSRequest{Path: []byte(p), IdempotencyKey: rand.Text(), Free: free}
-	err = c.masters.CallFor(ctx, c.lookTimeout(), op, p, func(ctx context.Context, cc *grpc.ClientConn) error {
+	err = c.masters.CallLong(ctx, c.lookTimeout(), op, p, func(ctx context.Context, cc grpc.ClientConnInterface) error {
 		reply, err := api.NewUFSServiceClient(cc).RemoveUFS(ctx, req)
 		out.Files, out.Bytes = reply.GetFreedFiles(), reply.GetFreedBytes()
 		return err

@@ -198,17 +198,3 @@ func (d *dir) errPinShare(z *zone) error {
 		"%s pins more than %s may hold: pin_share = %v allows %v there, and %v are pinned; unpin something, raise pin_share, or add cache",
 		z.Cite(rule.Pin), d.root, d.cfg.PinShare, size.Bytes(d.pinLimit()&^1023), size.Bytes(d.pinnedBytes()))})
 }
-
-// Pinned returns how many cached bytes of a mount are pinned, at path and below it.
-func (s *Store) Pinned(mountID uint64, path string) (bytes int64) {
-	for p := range s.paths.within(Place{mountID, path}, nil) {
-		p.mu.Lock()
-		p.all(func(u *unit) {
-			if u.isKept() {
-				bytes += u.cachedBytes()
-			}
-		})
-		p.mu.Unlock()
-	}
-	return bytes
-}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"millrace/internal/errs"
+	"millrace/internal/progress"
 	"millrace/internal/size"
 	"millrace/rule"
 )
@@ -128,11 +129,12 @@ func (s *Store) takeQuota(q *quota, bytes int64, c *Claim) bool {
 	if bytes > q.limit || began.Before(*vain) {
 		return false
 	}
-	examined, refused := 0, 0
+	examined, refused, excess := 0, 0, q.cached.Load()-q.limit
 	// The rest of this round, one that may do no more than clear all bits, and a last one.
 	for range 3 * len(q.zone.places) {
 		for p := range s.paths.within(q.zone.places[q.place], q.after) {
 			examined++
+			excess = s.reportTrim(q, excess)
 			q.after = p
 			for _, u := range q.evictableIn(p, spared) {
 				if q.take(bytes) {
@@ -154,6 +156,17 @@ func (s *Store) takeQuota(q *quota, bytes int64, c *Claim) bool {
 		*vain = began.Add(vainPause * time.Since(began))
 	}
 	return q.take(bytes)
+}
+
+// reportTrim reports progress while a quota is exceeded, as it is after it was lowered. SetRules then
+// waits for whoever evicts. It returns the excess of now.
+func (s *Store) reportTrim(q *quota, excess int64) int64 {
+	if excess <= 0 {
+		return 0
+	}
+	now := q.cached.Load() - q.limit
+	s.rules.work.Report(progress.Step{Bytes: max(excess-now, 0)})
+	return now
 }
 
 // evictableIn returns the units of p that may be evicted for the quota.

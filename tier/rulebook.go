@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"millrace/internal/errs"
+	"millrace/internal/progress"
 	"millrace/internal/wait"
 	"millrace/rule"
 )
@@ -61,7 +62,8 @@ type rulebooks struct {
 	turn    sync.Mutex // one change at a time; taken before all other locks
 	books   [2]atomic.Pointer[rulebook]
 	current atomic.Uint32
-	due     atomic.Bool // a part is on the wrong medium, or is not admitted
+	due     atomic.Bool    // a part is on the wrong medium, or is not admitted
+	work    progress.Group // of SetRules, and of evictions for quotas
 }
 
 func (r *rulebooks) now() *rulebook { return r.books[r.current.Load()].Load() }
@@ -157,9 +159,13 @@ func (s *Store) SetRules(r Rules) {
 		if refused {
 			s.DropFile(p.id)
 		}
+		s.rules.work.Report(progress.Step{Files: 1})
 	}
 	s.trimQuotas(b)
 }
+
+// FollowRules reports the progress of SetRules to ctx until stop is called, whoever calls that.
+func (s *Store) FollowRules(ctx context.Context) (stop func()) { return s.rules.work.Join(ctx) }
 
 // book returns the number of the rulebook that has p in its accounts.
 func (p *part) book() uint32 { return p.state.Load() & unitBook / unitBook }

@@ -433,31 +433,6 @@ func (s *Store) notifyOne(id block.FileID, i uint32) {
 	s.opts.OnChange(state)
 }
 
-// Drop removes what is cached of a mount's path and of everything below it;
-// path "" is the whole mount. Handles go on reading what they had; their
-// fills are refused or lost. Files that others have open stay charged as held
-// until they are closed. What a failed directory has is dropped when it comes
-// back. It returns what was dropped.
-func (s *Store) Drop(mountID uint64, path string) (files int, bytes int64, err error) {
-	if s.closed.Load() {
-		return 0, 0, errClosed("drop", path)
-	}
-	what := Place{mountID, path}
-	s.noteDrop(what)
-	for _, p := range s.paths.below(mountID, path) {
-		for p != nil {
-			if n := s.dirOf(p).detach(p, false); n > 0 {
-				files++
-				bytes += n - 1
-				break
-			}
-			p = s.movedTo(p)
-		}
-	}
-	s.noteDrop(what) // for a directory that failed meanwhile
-	return files, bytes, nil
-}
-
 // DropFile is Drop for one version of one file.
 func (s *Store) DropFile(id block.FileID) {
 	for p := s.lookup(id); p != nil; p = s.movedTo(p) {
@@ -507,21 +482,6 @@ func (s *Store) Has(id block.FileID, e block.Extent) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return !p.has(partDead) && p.missing(p.geometry().PageRange(e)) == 0
-}
-
-// Usage returns how many files of a mount are cached, in part or whole, at
-// path and below it, and how many of their bytes; without replicas, which their
-// owner counts.
-func (s *Store) Usage(mountID uint64, path string) (files int, bytes int64) {
-	for _, p := range s.paths.below(mountID, path) {
-		p.mu.Lock()
-		if n := p.ownedBytes(); !p.has(partDead) && n > 0 {
-			files++
-			bytes += n
-		}
-		p.mu.Unlock()
-	}
-	return files, bytes
 }
 
 // Blocks yields every block that has cached pages, as it was at some moment

@@ -7,6 +7,7 @@ import (
 
 	"millrace/cachemaster/fsm"
 	"millrace/internal/errs"
+	"millrace/internal/progress"
 	"millrace/ufs"
 )
 
@@ -60,6 +61,7 @@ func (n *Namespace) Compare(ctx context.Context, p string) (*Comparison, error) 
 	}
 	c := &Comparison{path: p, before: n.earlier(p), failed: treeSet{}, budget: n.baseline.bound}
 	c.SinceSync = c.before.synced.covers(p)
+	report := progress.Reporter(ctx)
 	for f, err := range n.FilesAt(ctx, p, "", true, c.leaveOut) {
 		if _, c.Missing = errors.AsType[*MissingError](err); c.Missing {
 			break
@@ -68,6 +70,7 @@ func (n *Namespace) Compare(ctx context.Context, p string) (*Comparison, error) 
 			return nil, err
 		}
 		c.add(&f)
+		report.Report(progress.Step{Files: 1})
 	}
 	if err := ctx.Err(); err != nil {
 		return nil, errs.Wrap(err, "list", p)

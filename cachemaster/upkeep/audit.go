@@ -1,6 +1,7 @@
 package upkeep
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -9,6 +10,7 @@ import (
 
 	"millrace/api"
 	"millrace/internal/errs"
+	"millrace/internal/progress"
 )
 
 // A worker that starts, or whose disk has changed, may lack what it has confirmed: the disk may be
@@ -16,7 +18,8 @@ import (
 
 const (
 	// maxAudits bounds the workers that one survey does that for.
-	maxAudits   = 16
+	maxAudits = 16
+	// listTimeout is how long the lists may stall.
 	listTimeout = 5 * time.Second
 )
 
@@ -35,7 +38,7 @@ func (in *inventory) has(r *api.TreeReplica) bool {
 // list asks the workers that are to be audited which replicas they have. It reports whether some are
 // left for the next survey.
 func (s *surveyor) list(ctx context.Context, f *findings) (left bool) {
-	ctx, cancel := context.WithTimeout(ctx, listTimeout)
+	ctx, cancel := progress.WithTimeout(ctx, listTimeout)
 	defer cancel()
 	for id, m := range f.members { // in an order that differs, so that one that hangs delays no other for long
 		if !m.Up || m.disk.GetEpoch() == s.audited[id] {
@@ -71,11 +74,13 @@ func (k *Keeper) inventoryOf(ctx context.Context, w Worker, withLengths bool) (*
 	stream, err := client.ListReplicas(ctx, &api.ListReplicasRequest{Worker: w.ID, WithLengths: withLengths})
 	for err == nil {
 		var reply *api.ListReplicasReply
-		reply, err = stream.Recv()
-		in.ids, in.lengths = append(in.ids, reply.GetReplicas()...), append(in.lengths, reply.GetLengths()...)
+		if reply, err = stream.Recv(); err == nil {
+			in.ids, in.lengths = append(in.ids, reply.GetReplicas()...), append(in.lengths, reply.GetLengths()...)
+			progress.Reporter(ctx).Report(progress.Step{})
+		}
 	}
 	if errors.Is(err, io.EOF) {
 		return in, nil
 	}
-	return nil, errs.Wrap(err, "list the replicas of worker", w.ID)
+	return nil, errs.Wrap(cmp.Or(context.Cause(ctx), err), "list the replicas of worker", w.ID)
 }

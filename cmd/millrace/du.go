@@ -24,7 +24,7 @@ func newDuCommand(a *app) *cobra.Command {
 			f := a.failures()
 			var list []document.Usage
 			f.each(cmd.Context(), cl, args, func(p string) error {
-				u, err := f.usage(cmd.Context(), cl, p)
+				u, err := f.usage(cmd.Context(), a.printer, cl, p)
 				var held client.RulesInForce
 				if err == nil && (cached || a.output == "json") {
 					held, err = document.RulesAt(cmd.Context(), cl, p)
@@ -48,9 +48,11 @@ func newDuCommand(a *app) *cobra.Command {
 }
 
 // usage sums what is at and below a path, and names what the sum lacks.
-func (f *failures) usage(ctx context.Context, cl *client.Client, p string) (client.Usage, error) {
+func (f *failures) usage(ctx context.Context, out *printer, cl *client.Client, p string) (client.Usage, error) {
 	failed, leftOut := int64(0), int64(0)
+	ctx, shown := out.tally(ctx, "du "+p)
 	u, err := cl.UsageWith(ctx, p, client.UsageOptions{LeftOut: func(o client.LeftOut) {
+		shown.clear()
 		f.skipped(o)
 		if o.Failed {
 			failed++
@@ -58,6 +60,7 @@ func (f *failures) usage(ctx context.Context, cl *client.Client, p string) (clie
 			leftOut++
 		}
 	}})
+	shown.clear()
 	u.Path = p
 	f.unnamed(p, u.Failed-failed, u.LeftOut-leftOut)
 	return u, err

@@ -136,7 +136,7 @@ func (d *flushDisplay) update(p client.FlushProgress) {
 
 func (d *flushDisplay) clear() {
 	if d.terminal {
-		_, _ = io.WriteString(d.w, "\r\x1b[K")
+		_, _ = io.WriteString(d.w, eraseLine)
 	}
 }
 

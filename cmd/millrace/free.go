@@ -19,7 +19,9 @@ func newFreeCommand(a *app) *cobra.Command {
 		Args:  cobra.MinimumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return a.forEachPath(cmd, args, func(cl *client.Client, _ *failures, p string) error {
-				freed, err := cl.Free(cmd.Context(), p)
+				ctx, shown := a.tally(cmd.Context(), "free "+p)
+				freed, err := cl.Free(ctx, p)
+				shown.clear()
 				if err == nil && freed.Files == 0 {
 					err = checkExists(cmd.Context(), cl, p)
 				}

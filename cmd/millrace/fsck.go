@@ -47,7 +47,9 @@ one object a line; the last has the kind "summary".`,
 
 func fsck(ctx context.Context, out *printer, cl *client.Client, o client.FsckOptions) error {
 	listed := make(map[string]int64)
+	ctx, shown := out.tally(ctx, "fsck")
 	summary, err := cl.Fsck(ctx, o, func(f client.FsckFinding) error {
+		shown.clear()
 		if listed[f.Kind]++; out.output == "json" {
 			return out.jsonLine(struct {
 				client.FsckFinding
@@ -58,6 +60,7 @@ func fsck(ctx context.Context, out *printer, cl *client.Client, o client.FsckOpt
 		_, err := fmt.Fprintf(out.stdout, "%-12s  %s\n", oneLine(strings.ReplaceAll(f.Kind, "_", " ")), oneLine(findingText(f)))
 		return err
 	})
+	shown.clear()
 	switch {
 	case err != nil:
 	case out.output == "json":

@@ -127,7 +127,7 @@ func keyDocs() map[string]string {
 		"master.voter.id":                  "id is its name.",
 		"master.voter.raft":                "raft is the address of its Raft listener.",
 		"master.whole_file_limit":          "whole_file_limit is the length up to which one worker owns a whole file. Longer files are spread over the workers, block by block. 0: an eighth of the smallest cache directory of all workers. Give all masters the same value. A new one takes effect with the next heartbeat, and moves files to other owners.",
-		"master.worker_timeout":            "worker_timeout is how long a worker may take to answer a question.",
+		"master.worker_timeout":            "worker_timeout is how long a worker may leave a request unanswered without making progress on it.",
 		"security":                         "TLS, authentication and authorization; see docs/security.md.",
 		"security.admin_uids":              "admin_uids are the numeric IDs of the users of this host, beside root and the server's own, who may administer without a certificate: bind under-stores, set rules, take backups, use /debug/, and run masters and workers. -1 stands for all users. Where security is required, certificates and grants decide instead.",
 		"security.audit_log":               "audit_log is the file that gets a JSON line for each change, load and refusal while security is on. Empty: audit.log in the data directory of each role.",

@@ -10,6 +10,13 @@ import (
 	"github.com/vbauerster/mpb/v8/decor"
 )
 
+const (
+	// lineEvery paces progress on something that is no terminal.
+	lineEvery = 3 * time.Second
+	// eraseLine empties the line of a terminal that the cursor is in.
+	eraseLine = "\r\x1b[K"
+)
+
 // progressState is how far something is. Totals may still grow.
 type progressState struct {
 	doneBytes, totalBytes int64
@@ -31,7 +38,7 @@ func (out *printer) progress(what string) progress {
 	if isTerminal(out.stderr) {
 		return newBar(out.stderr, what)
 	}
-	return &lines{w: out.stderr, what: what, last: time.Now(), every: 3 * time.Second}
+	return &lines{w: out.stderr, what: what, last: time.Now(), every: lineEvery}
 }
 
 func (s progressState) text() string {

@@ -126,6 +126,9 @@ func newUnpinCommand(a *app) *cobra.Command {
 					return changed, err
 				}
 				if left, err := c.RulesAt(ctx, p); err == nil && left.PinnedBytes > 0 && len(changed.Behind) == 0 {
+					if isTerminal(a.stderr) { // the progress is still shown
+						fmt.Fprint(a.stderr, eraseLine)
+					}
 					fmt.Fprintf(a.stderr, "%s stay pinned by rules below %s; millrace rules ls shows them\n", sizeText(left.PinnedBytes), printable(p))
 				}
 				return changed, nil
@@ -139,7 +142,9 @@ func newUnpinCommand(a *app) *cobra.Command {
 // changeRules changes the rule of each path, and says what it is then.
 func changeRules(a *app, cmd *cobra.Command, paths []string, change func(*client.Client, context.Context, string) (client.RuleChange, error)) error {
 	return a.forEachPath(cmd, paths, func(cl *client.Client, _ *failures, p string) error {
-		changed, err := change(cl, cmd.Context(), p)
+		ctx, shown := a.tally(cmd.Context(), "apply the rules of "+p)
+		changed, err := change(cl, ctx, p)
+		shown.clear()
 		if err != nil {
 			return err
 		}

@@ -26,7 +26,9 @@ command exits 1.`,
 		Args: cobra.MinimumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return a.forEachPath(cmd, args, func(cl *client.Client, f *failures, p string) error {
-				synced, err := cl.Sync(cmd.Context(), p)
+				ctx, shown := a.tally(cmd.Context(), "sync "+p)
+				synced, err := cl.Sync(ctx, p)
+				shown.clear()
 				if err != nil {
 					return err
 				}

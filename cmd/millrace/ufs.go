@@ -116,7 +116,9 @@ reused if the same URI is bound again. It is the first to be evicted; --free evi
 			if !free {
 				return errors.Join(cl.RemoveUFS(cmd.Context(), args[0]), cl.Close())
 			}
-			freed, err := cl.RemoveAndFreeUFS(cmd.Context(), args[0])
+			ctx, shown := a.tally(cmd.Context(), "free "+args[0])
+			freed, err := cl.RemoveAndFreeUFS(ctx, args[0])
+			shown.clear()
 			if err = errors.Join(err, cl.Close()); err != nil {
 				return err
 			}

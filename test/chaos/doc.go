@@ -25,6 +25,7 @@
 //   - The disk of the leader hangs or is full, and another must lead within 15 s; that of a worker hangs
 //     or dies, and its copies must be made elsewhere (baddisks.go).
 //   - The disk of a worker's segments is full, and they must move; a worker loses one of two disks (space.go).
+//   - The disk of a worker is so slow that a free takes 15 s, which must succeed (slowdisk.go).
 //   - Images: all masters, or a worker, start from old copies of their directories; a clone of a
 //     worker starts; a worker starts without the disk of its segments (images.go).
 //   - A bit flips in a master's state or in its Raft log. No master may report any other damage.

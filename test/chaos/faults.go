@@ -84,18 +84,21 @@ func (w *world) troubleWorkers(ctx context.Context, rng *rand.Rand) error {
 		faults = append(faults, w.cutPower(random), w.forgetToMount, w.hangWorkersDisk, w.killWorkersDisk, w.fillSegmentsDisk, w.loseExtraDisk)
 	}
 	if w.traceable {
-		faults = append(faults, w.failWorkersDisk)
+		faults = append(faults, w.failWorkersDisk, w.quietly(w.freeSlowly))
 	}
 	return w.trouble(ctx, rng, faults)
 }
 
-// threatenCopies lets each fault that can cost native data happen once more, so that short runs
-// have them too.
+// threatenCopies lets each fault that can cost native data happen once more, and a slow free, so
+// that short runs have them too.
 func (w *world) threatenCopies(ctx context.Context, rng *rand.Rand) error {
 	faults := []fault{w.flipReplica, w.flipState, w.flipLog, w.wipeWorker, w.startOldMasters, w.startOldWorker, w.cloneWorker, w.rotateAddresses}
 	if w.images != nil {
 		faults = append(faults, w.forgetToMount, w.hangLeadersDisk, w.fillLeadersDisk, w.hangWorkersDisk, w.killWorkersDisk,
 			w.fillSegmentsDisk, w.loseExtraDisk, w.cutAllPower)
+	}
+	if w.traceable {
+		faults = append(faults, w.freeSlowly)
 	}
 	for _, f := range faults {
 		if err := w.troubleOnce(ctx, rng, f); err != nil {

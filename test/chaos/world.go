@@ -197,6 +197,9 @@ func (w *world) fill(ctx context.Context, o options) error {
 		w.objects, sum = append(w.objects, o), sum+size
 	}
 	w.log.Say("%d objects of %d MiB, %d workers with %d MiB each", objects, sum>>20, workers, cacheSize>>20)
+	if err := w.putSmallFiles(ctx); err != nil {
+		return err
+	}
 	for i := range w.empty {
 		dir := filepath.Join(w.dir, fmt.Sprint("store", i))
 		if err := os.Mkdir(dir, 0o700); err != nil {

@@ -32,9 +32,18 @@ func Failures() []Failure {
 
 // Fail lets all disks of a process fail. heal ends it. It needs strace.
 func Fail(ctx context.Context, pid int, f Failure) (heal func() error, err error) {
+	return inject(ctx, pid, f.calls, "error="+f.errno)
+}
+
+// SlowDeletes is Fail for disks that take some time to delete each file.
+func SlowDeletes(ctx context.Context, pid int, each time.Duration) (heal func() error, err error) {
+	return inject(ctx, pid, "unlinkat", fmt.Sprint("delay_enter=", each.Microseconds()))
+}
+
+func inject(ctx context.Context, pid int, calls, fault string) (heal func() error, err error) {
 	const timeout = 10 * time.Second
 	cmd := exec.CommandContext(context.WithoutCancel(ctx), "strace", "-f", "-o", "/dev/null", "-p", strconv.Itoa(pid),
-		"-e", "trace="+f.calls, "-e", "inject="+f.calls+":error="+f.errno)
+		"-e", "trace="+calls, "-e", "inject="+calls+":"+fault)
 	stderr, err := cmd.StderrPipe()
 	if err != nil {
 		return nil, err

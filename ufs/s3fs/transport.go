@@ -110,7 +110,7 @@ func (g *stallGuard) RoundTrip(req *http.Request) (*http.Response, error) {
 	resp.Body = &guardedBody{ReadCloser: resp.Body, ctx: ctx, cancel: cancel, limit: g.limit}
 	// S3 sends blanks while it copies an object or completes an upload.
 	if report := progress.Reporter(ctx); report != nil && resp.StatusCode == http.StatusOK {
-		resp.Body = &observedBody{ReadCloser: resp.Body, count: func(int64) { report() }}
+		resp.Body = &observedBody{ReadCloser: resp.Body, count: func(int64) { report(progress.Step{}) }}
 	}
 	return resp, nil
 }

@@ -20,7 +20,7 @@ func TestBlanksAreProgressAndRefusalsAreNot(t *testing.T) {
 		}))
 		t.Cleanup(server.Close)
 		reports := 0
-		req, err := http.NewRequestWithContext(progress.With(t.Context(), func() { reports++ }), http.MethodPut, server.URL, http.NoBody)
+		req, err := http.NewRequestWithContext(progress.With(t.Context(), func(progress.Step) { reports++ }), http.MethodPut, server.URL, http.NoBody)
 		must.OK(t, err)
 		resp, err := (&stallGuard{next: server.Client().Transport, limit: stallTimeout}).RoundTrip(req)
 		must.OK(t, err)

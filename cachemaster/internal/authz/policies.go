@@ -113,6 +113,8 @@ func policies() map[string]policy {
 		api.ClusterService_ReportClient_FullMethodName: anyone,
 		api.ClusterService_CheckUFS_FullMethodName:     {needs: administers},
 
+		api.ProgressService_GetProgress_FullMethodName: anyone, // who knows the call's ID
+
 		api.OverviewService_Activity_FullMethodName:    anyone,
 		api.OverviewService_ListReaders_FullMethodName: anyone,
 		api.OverviewService_CachedAt_FullMethodName:    reading,

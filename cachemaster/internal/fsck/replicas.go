@@ -11,6 +11,7 @@ import (
 	"millrace/api"
 	"millrace/cachemaster/upkeep"
 	"millrace/internal/errs"
+	"millrace/internal/progress"
 )
 
 const (
@@ -90,6 +91,7 @@ func (r *run) checkReplica(ctx context.Context, segment uint64, c upkeep.Copy) (
 		return unchecked, err.Error(), nil
 	}
 	r.summary.ReadReplicas++
+	progress.Reporter(ctx).Report(progress.Step{Bytes: c.Replica.GetLength()})
 	if damage != "" {
 		return badReplica, damage, nil
 	}

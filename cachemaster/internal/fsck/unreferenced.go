@@ -8,6 +8,7 @@ import (
 	"millrace/api"
 	"millrace/cachemaster/tree"
 	"millrace/cachemaster/upkeep"
+	"millrace/internal/progress"
 	"millrace/internal/text"
 )
 
@@ -51,7 +52,7 @@ func (r *run) findUnreferenced(ctx context.Context) error {
 }
 
 func (r *run) list(ctx context.Context, w upkeep.Worker) ([]uint64, error) {
-	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	ctx, cancel := progress.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	return r.keeper.List(ctx, w)
 }

@@ -18,6 +18,7 @@ import (
 	"millrace/cachemaster/internal/await"
 	"millrace/cachemaster/namespace"
 	"millrace/internal/errs"
+	"millrace/internal/longcall"
 	"millrace/internal/rpcconn"
 	"millrace/internal/security"
 )
@@ -28,7 +29,7 @@ const maxAsked = 16
 // Pool holds one gRPC connection to each worker that was asked for
 // something. It is safe for concurrent use.
 type Pool struct {
-	// Timeout is how long a worker may take to answer a question.
+	// Timeout is how long a call to a worker may go without progress.
 	Timeout time.Duration
 
 	security security.Transport
@@ -94,24 +95,35 @@ func (p *Pool) Close() error {
 	return errors.Join(found...)
 }
 
-// Each asks every one of the workers, a bounded number at a time. The errors
-// of all of them are joined, each naming its worker.
-func (p *Pool) Each(ctx context.Context, workers []Worker, ask func(context.Context, Worker, api.WorkerServiceClient) error) error {
-	return p.EachWithin(ctx, workers, p.Timeout, ask)
+// Ask makes calls to one worker.
+type Ask func(context.Context, Worker, api.WorkerServiceClient) error
+
+// Each asks every one of the workers, a bounded number at a time. A unary call may take as long as it
+// makes progress, which is reported to ctx. The errors are joined, each naming its worker.
+func (p *Pool) Each(ctx context.Context, workers []Worker, ask Ask) error {
+	return p.each(workers, func(w Worker, cc *grpc.ClientConn) error {
+		return ask(ctx, w, api.NewWorkerServiceClient(longcall.Conn(cc, p.Timeout)))
+	})
 }
 
-// EachWithin is Each with another timeout.
-func (p *Pool) EachWithin(ctx context.Context, workers []Worker, timeout time.Duration, ask func(context.Context, Worker, api.WorkerServiceClient) error) error {
+// EachWithin is Each with a fixed timeout for each worker, for work that does not grow with the data.
+func (p *Pool) EachWithin(ctx context.Context, workers []Worker, timeout time.Duration, ask Ask) error {
+	return p.each(workers, func(w Worker, cc *grpc.ClientConn) error {
+		ctx, cancel := context.WithTimeout(ctx, timeout)
+		defer cancel()
+		return ask(ctx, w, api.NewWorkerServiceClient(cc))
+	})
+}
+
+func (p *Pool) each(workers []Worker, call func(Worker, *grpc.ClientConn) error) error {
 	var g errgroup.Group
 	g.SetLimit(maxAsked)
 	found := make([]error, len(workers))
 	for i, w := range workers {
 		g.Go(func() error {
-			ctx, cancel := context.WithTimeout(ctx, timeout)
-			defer cancel()
-			c, err := p.Client(w)
+			cc, err := p.Conn(w)
 			if err == nil {
-				err = ask(ctx, w, c)
+				err = call(w, cc)
 			}
 			found[i] = errs.Wrap(err, "ask worker", w.ID+" at "+w.Address)
 			return nil

@@ -32,6 +32,7 @@ import (
 	"millrace/cachemaster/internal/snapshots"
 	"millrace/cachemaster/namespace"
 	"millrace/internal/errs"
+	"millrace/internal/longcall"
 	"millrace/internal/rpcconn"
 	"millrace/internal/rpcerr"
 	"millrace/internal/security"
@@ -79,7 +80,7 @@ type Deps struct {
 // NewServer returns a server with all services of a master.
 func NewServer(d Deps) *grpc.Server {
 	authorizer, gate, registry := authz.New(d.Raft, d.Security, d.Modes, d.Now), memberGate{d.Raft}, &registryService{Deps: &d}
-	s := grpc.NewServer(append(rpcconn.ServerOptions(d.Security),
+	s := longcall.NewServer(append(rpcconn.ServerOptions(d.Security),
 		grpc.ChainUnaryInterceptor(authorizer.Unary, gate.unary, registry.checkRun),
 		grpc.ChainStreamInterceptor(authorizer.Stream, gate.stream),
 		grpc.MaxConcurrentStreams(maxStreams),

@@ -9,6 +9,7 @@ import (
 	"millrace/block"
 	"millrace/cachemaster/internal/members"
 	"millrace/internal/errs"
+	"millrace/internal/progress"
 	"millrace/ufs"
 )
 
@@ -24,6 +25,7 @@ func (s *namespaceService) Usage(ctx context.Context, r *api.UsageRequest) (*api
 		leftOut = modes.LeftOut(ctx, (&usageLeftOut{reply: reply}).add)
 	}
 	cached := usageCached{reply: reply, conns: s.Workers, workers: s.Members.Live()}
+	report := progress.Reporter(ctx)
 	for f, err := range modes.Files(ctx, p, s.Namespace.FilesAt(ctx, p, "", false, leftOut), leftOut) {
 		if err != nil {
 			return nil, err
@@ -33,6 +35,7 @@ func (s *namespaceService) Usage(ctx context.Context, r *api.UsageRequest) (*api
 		}
 		reply.Files++
 		reply.Bytes += f.Info.Size
+		report.Report(progress.Step{Files: 1, Bytes: f.Info.Size})
 		if f.Info.Size > 0 {
 			cached.add(ctx, s.Namespace.Ticket(&f).FileID)
 		}

@@ -26,8 +26,8 @@ import (
 
 const (
 	opChangeRule = "change rule"
-	// stepTimeout bounds each step of a change that waits for workers or an
-	// under-store. Rules can be changed while these are down.
+	// stepTimeout bounds each step of a change that waits for an under-store, or for the workers'
+	// sums. Rules can be changed while these are down.
 	stepTimeout = 10 * time.Second
 )
 
@@ -136,11 +136,9 @@ func (s *Service) pushRules(ctx context.Context, st *fsm.State) (behind []string
 	if st.Rules.Version == 0 {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
-	defer cancel()
 	var mu sync.Mutex
 	left, in := maps.Clone(st.Workers), &api.ApplyRulesRequest{ClusterId: st.ClusterID, Rules: convert.Rules(st)}
-	err := s.Workers.EachWithin(ctx, s.Members.Reachable(), stepTimeout, func(ctx context.Context, w members.Worker, c api.WorkerServiceClient) error {
+	err := s.Workers.Each(ctx, s.Members.Reachable(), func(ctx context.Context, w members.Worker, c api.WorkerServiceClient) error {
 		_, err := members.RetryOnce(ctx, func() (*api.ApplyRulesReply, error) { return c.ApplyRules(ctx, in) })
 		if err == nil {
 			mu.Lock()

@@ -129,7 +129,7 @@ func TestUploadsThatSucceed(t *testing.T) {
 		"the completion takes long, with signs of progress": {server: &server{onComplete: func(ctx context.Context) error {
 			for range 10 {
 				time.Sleep(stall / 2)
-				progress.Reporter(ctx)()
+				progress.Reporter(ctx)(progress.Step{})
 			}
 			return ctx.Err()
 		}}},

@@ -37,7 +37,7 @@ type Transfer struct {
 // NewTransfer returns a transfer, and the context for its requests. Cancel must follow.
 func (s *Sender) NewTransfer(ctx context.Context) (context.Context, *Transfer) {
 	t := &Transfer{s: s}
-	ctx, t.cancel = context.WithCancelCause(progress.With(ctx, t.Advance))
+	ctx, t.cancel = context.WithCancelCause(progress.With(ctx, func(progress.Step) { t.Advance() }))
 	return ctx, t
 }
 

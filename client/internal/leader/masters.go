@@ -23,6 +23,7 @@ import (
 
 	"millrace/client/internal/retry"
 	"millrace/internal/errs"
+	"millrace/internal/longcall"
 	"millrace/internal/outage"
 	"millrace/internal/rpcconn"
 	"millrace/internal/rpcerr"
@@ -226,6 +227,13 @@ func (m *Masters) CallFor(ctx context.Context, each time.Duration, op, path stri
 		defer cancel()
 		return f(ctx, cc)
 	})
+	return errs.WrapOnce(err, op, path)
+}
+
+// CallLong is Call for work that grows with the data: an attempt ends only when it has made no
+// progress for the timeout.
+func (m *Masters) CallLong(ctx context.Context, timeout time.Duration, op, path string, f func(context.Context, grpc.ClientConnInterface) error) error {
+	err := m.Retry(ctx, Always, func(ctx context.Context, cc *grpc.ClientConn) error { return f(ctx, longcall.Conn(cc, timeout)) })
 	return errs.WrapOnce(err, op, path)
 }
 

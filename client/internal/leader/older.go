@@ -14,7 +14,7 @@ import (
 
 // Redirect returns errs.NotLeader if the master at cc names another one as the leader. It
 // is for answers that may be incomplete because they come from an older follower.
-func Redirect(ctx context.Context, cc *grpc.ClientConn) error {
+func Redirect(ctx context.Context, cc grpc.ClientConnInterface) error {
 	who, err := api.NewGroupServiceClient(cc).Leader(ctx, &api.LeaderRequest{})
 	if err != nil || who.GetLeads() || who.GetAddress() == "" {
 		return nil //nolint:nilerr // the answer in hand will do
@@ -24,7 +24,7 @@ func Redirect(ctx context.Context, cc *grpc.ClientConn) error {
 
 // ExplainUnknown turns the "unknown method" of an older master into a redirect, or, if that
 // master leads, into the advice to upgrade. It returns any other error unchanged.
-func ExplainUnknown(ctx context.Context, cc *grpc.ClientConn, err error) error {
+func ExplainUnknown(ctx context.Context, cc grpc.ClientConnInterface, err error) error {
 	if errs.KindOf(err) != errs.Unsupported || !strings.Contains(err.Error(), "unknown method") && !strings.Contains(err.Error(), "unknown service") {
 		return err
 	}
@@ -40,7 +40,7 @@ func ExplainUnknown(ctx context.Context, cc *grpc.ClientConn, err error) error {
 
 // TooOld is the error for an answer which shows that the leader at cc did not understand
 // the request.
-func TooOld(ctx context.Context, cc *grpc.ClientConn) error {
+func TooOld(ctx context.Context, cc grpc.ClientConnInterface) error {
 	who, err := api.NewGroupServiceClient(cc).Leader(ctx, &api.LeaderRequest{})
 	if err != nil {
 		return tooOld("") // only its name is unknown
