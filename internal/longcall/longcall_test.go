@@ -137,7 +137,9 @@ func TestEarlierServerHasOneTimeout(t *testing.T) {
 
 func TestFollowedStreamHasNoTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		cc := serve(t, NewServer, func(ctx context.Context) error { return errors.Join(files(5, time.Second)(ctx), wait.For(ctx, time.Minute)) })
+		cc := serve(t, NewServer, func(ctx context.Context) error {
+			return errors.Join(files(5, time.Second)(ctx), wait.For(ctx, time.Minute))
+		})
 		ctx, sum := counted(t)
 		ctx, stop := Follow(ctx, cc)
 		defer stop()
