@@ -21,6 +21,7 @@ import (
 	"millrace/cacheworker/internal/report/reporttest"
 	"millrace/internal/errs"
 	"millrace/internal/must"
+	"millrace/internal/progress"
 	"millrace/internal/rpcconn"
 	"millrace/internal/security"
 	"millrace/internal/size"
@@ -230,6 +231,28 @@ func TestLoadTask(t *testing.T) {
 	if drop, err = c.Drop(t.Context(), all); err != nil || drop.GetFiles() != 40 || drop.GetBytes() != total-big.Length {
 		t.Errorf("drop what is not bound any more: %v, %v", drop, err)
 	}
+}
+
+func TestDropAfterItsCallerHasGivenUp(t *testing.T) {
+	r := newRig(t, rigOptions{})
+	earlier, cancel := context.WithCancel(t.Context())
+	cancel()
+	polling := progress.With(earlier, func(progress.Step) {})
+	for i, name := range []string{"a", "b"} {
+		r.mustRead(r.store.put(name, "v1", 1000), block.Extent{Length: 1000})
+		must.Eventually(t, "the file is cached", func() bool { files, _ := r.tier.Usage(testMount, ""); return files == i+1 })
+	}
+	want := func(ctx context.Context, what, path string, left int) {
+		t.Helper()
+		_, err := rpc{w: r.w}.Drop(ctx, &api.DropRequest{MountId: testMount, Path: []byte(path)})
+		if files, _ := r.tier.UsageContext(ctx, testMount, ""); files != left {
+			t.Errorf("%s: %d files are left, want %d: %v", what, files, left, err)
+		}
+	}
+	want(polling, "a free", "", 2)
+	want(earlier, "a free by an earlier release", "a", 1)
+	must.OK(t, r.w.mounts.Apply(&api.Mounts{Version: r.w.mounts.Version() + 1}))
+	want(polling, "a removed mount", "", 0)
 }
 
 func TestLoadTaskFailures(t *testing.T) {

@@ -134,13 +134,13 @@ func (s *Store) takeQuota(q *quota, bytes int64, c *Claim) bool {
 	for range 3 * len(q.zone.places) {
 		for p := range s.paths.within(q.zone.places[q.place], q.after) {
 			examined++
-			excess = s.reportTrim(q, excess)
 			q.after = p
 			for _, u := range q.evictableIn(p, spared) {
 				if q.take(bytes) {
 					return true
 				}
 				if s.dirOf(p).evict(u) {
+					excess = s.reportTrim(q, excess)
 					continue
 				}
 				refused++
@@ -158,7 +158,7 @@ func (s *Store) takeQuota(q *quota, bytes int64, c *Claim) bool {
 	return q.take(bytes)
 }
 
-// reportTrim reports progress while a quota is exceeded, as it is after it was lowered. SetRules then
+// reportTrim reports an eviction while a quota is exceeded, as it is after it was lowered. SetRules then
 // waits for whoever evicts. It returns the excess of now.
 func (s *Store) reportTrim(q *quota, excess int64) int64 {
 	if excess <= 0 {

@@ -142,7 +142,7 @@ func newUnpinCommand(a *app) *cobra.Command {
 // changeRules changes the rule of each path, and says what it is then.
 func changeRules(a *app, cmd *cobra.Command, paths []string, change func(*client.Client, context.Context, string) (client.RuleChange, error)) error {
 	return a.forEachPath(cmd, paths, func(cl *client.Client, _ *failures, p string) error {
-		ctx, shown := a.tally(cmd.Context(), "apply the rules of "+p)
+		ctx, shown := a.tally(cmd.Context(), "apply rules to the cache")
 		changed, err := change(cl, ctx, p)
 		shown.clear()
 		if err != nil {

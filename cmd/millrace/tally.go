@@ -65,10 +65,13 @@ func (t *tally) text() string {
 	return strings.Join(parts, ", ") + " so far"
 }
 
-// clear erases the line from a terminal.
+// clear erases the line from a terminal, and leaves the caller time to print.
 func (t *tally) clear() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	if t.terminal {
+		t.next = time.Now().Add(time.Second)
+	}
 	if t.drawn {
 		t.drawn = false
 		_, _ = io.WriteString(t.w, eraseLine)

@@ -67,8 +67,8 @@ func (w *world) freeSlowly(ctx context.Context, _ *rand.Rand) error {
 	}
 	w.log.Say("%d files were freed in %v", freed.Files, time.Since(began).Round(time.Millisecond))
 	left, err := w.admin.CachedAt(ctx, manyFiles)
-	if err == nil && len(left.Workers) > 0 {
-		err = fmt.Errorf("after a free of %s, workers have %+v", manyFiles, left.Workers)
+	if err == nil && (left.Partial || len(left.Workers) > 0) {
+		err = fmt.Errorf("after a free of %s, this is cached: %+v", manyFiles, left)
 	}
 	return err
 }

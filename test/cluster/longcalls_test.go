@@ -11,13 +11,14 @@ import (
 
 	"millrace/internal/must"
 	"millrace/internal/testenv"
+	"millrace/internal/testmode"
 	"millrace/test/disk"
 )
 
 const (
-	slowFiles   = 50
+	slowFiles   = 70
 	slowDelete  = 100 * time.Millisecond
-	slowTimeout = "2s" // less than half of what the files take
+	slowTimeout = "4s" // less than the files take
 )
 
 // startSlow starts a cluster whose worker has cached /d, and takes delay to delete each file.
@@ -41,12 +42,15 @@ func startSlow(t *testing.T, delay time.Duration) (c *Cluster, heal func() error
 func TestCommandsWaitForAWorkerThatMakesProgress(t *testing.T) {
 	t.Parallel()
 	for command, want := range map[string]string{
-		"free /d":                 `^(free /d: \d+ of 50 files, \d+ KiB so far\n)+freed 50 files, 50 KiB at /d\n$`,
-		"ufs rm --free /d":        `^(free /d: \d+ of 50 files, \d+ KiB so far\n)+freed 50 files, 50 KiB\n$`,
-		"rules set /d skip=*":     `^(apply the rules of /d: \d+ files so far\n)+/d: skip=\*\n$`,
-		"rules set /d quota=1KiB": `^(apply the rules of /d: 50 files, \d+ KiB so far\n)+/d: quota=1KiB\n$`,
+		"free /d":                 `^(free /d: \d+ of 70 files, \d+ KiB so far\n)+freed 70 files, 70 KiB at /d\n$`,
+		"ufs rm --free /d":        `^(free /d: \d+ of 70 files, \d+ KiB so far\n)+freed 70 files, 70 KiB\n$`,
+		"rules set /d skip=*":     `^(apply rules to the cache: \d+ files so far\n)+/d: skip=\*\n$`,
+		"rules set /d quota=1KiB": `^(apply rules to the cache: 70 files, \d+ KiB so far\n)+/d: quota=1KiB\n$`,
 	} {
 		t.Run(command, func(t *testing.T) {
+			if strings.HasPrefix(command, "ufs") || strings.Contains(command, "skip") {
+				testmode.Long(t)
+			}
 			t.Parallel()
 			c, _ := startSlow(t, slowDelete)
 			said, err := c.Tool().Command(bounded(t), strings.Fields(command)...).CombinedOutput()

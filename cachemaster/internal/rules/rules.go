@@ -20,14 +20,15 @@ import (
 	"millrace/internal/errs"
 	"millrace/internal/feature"
 	"millrace/internal/nspath"
+	"millrace/internal/progress"
 	"millrace/rule"
 	"millrace/ufs"
 )
 
 const (
 	opChangeRule = "change rule"
-	// stepTimeout bounds each step of a change that waits for an under-store, or for the workers'
-	// sums. Rules can be changed while these are down.
+	// stepTimeout bounds each step of a change that waits for workers or an under-store, unless it
+	// makes progress. Rules can be changed while these are down.
 	stepTimeout = 10 * time.Second
 )
 
@@ -136,6 +137,12 @@ func (s *Service) pushRules(ctx context.Context, st *fsm.State) (behind []string
 	if st.Rules.Version == 0 {
 		return nil
 	}
+	withTimeout := progress.WithTimeout
+	if _, fixed := ctx.Deadline(); fixed { // the rule is committed, and its caller must learn that in time
+		withTimeout = context.WithTimeout
+	}
+	ctx, cancel := withTimeout(ctx, stepTimeout)
+	defer cancel()
 	var mu sync.Mutex
 	left, in := maps.Clone(st.Workers), &api.ApplyRulesRequest{ClusterId: st.ClusterID, Rules: convert.Rules(st)}
 	err := s.Workers.Each(ctx, s.Members.Reachable(), func(ctx context.Context, w members.Worker, c api.WorkerServiceClient) error {
