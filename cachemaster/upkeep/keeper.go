@@ -142,7 +142,7 @@ func (k *Keeper) Hear(worker string, disk *api.DiskReport, reply *api.RenewReply
 	reply.SpaceUncertain = !known || time.Now().UnixNano() < k.freedByNs.Load()
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if disk.GetEpoch() != 0 {
+	if disk.GetEpoch() != 0 || disk.GetUnfit() != "" { // a disk may hang before the worker's first look at it
 		k.disks[worker] = &api.DiskReport{
 			Epoch: disk.GetEpoch(), FreeBytes: disk.GetFreeBytes(), CapacityBytes: disk.GetCapacityBytes(), Unfit: disk.GetUnfit(), BadDisks: disk.GetBadDisks(),
 		}
