@@ -9,20 +9,14 @@ import (
 
 	"millrace/api"
 	"millrace/durable/diskset"
+	"millrace/durable/segment"
 	"millrace/internal/errs"
 	"millrace/internal/must"
 	"millrace/internal/vfs"
 )
 
-type healthy struct{}
-
-func (healthy) Check() error            { return nil }
-func (healthy) CheckMounted() error     { return nil }
-func (healthy) Fault() error            { return nil }
-func (healthy) Device() (uint64, error) { return 0, nil }
-
 func oneDisk(fsys vfs.FS, dir string) *diskset.Set {
-	return diskset.New(diskset.Disk{Health: healthy{}, FS: fsys, Dir: dir})
+	return diskset.OfStore(segment.NewStore(fsys, dir), func() error { return nil })
 }
 
 // agreeable is a leader that takes every change. test/simulation has a real one.
@@ -30,6 +24,25 @@ type agreeable struct{ Leader }
 
 func (agreeable) ChangeSegments(context.Context, *api.ChangeSegmentsRequest) ([]*api.SegmentPlaces, uint64, error) {
 	return nil, 1, nil
+}
+
+func TestConfigOfRelease3e567cdb(t *testing.T) {
+	t.Parallel()
+	var unfit error
+	n := New(Config{
+		Worker: "w1", Store: segment.NewStore(vfs.NewMem(1<<30, 100), "/w1"), CheckDisk: func() error { return unfit },
+		Leader: agreeable{}, Log: slog.New(slog.DiscardHandler),
+	})
+	defer n.tasks.Close()
+	_, err := n.CopyReplica(t.Context(), &api.CopyReplicaRequest{Worker: "w1", Replica: 7})
+	must.OK(t, errors.Join(err, n.Disks.CatchUp()))
+	if ids, err := n.Store.List(); err != nil || !slices.Equal(ids, []uint64{7}) {
+		t.Errorf("the store has %v: %v", ids, err)
+	}
+	unfit = errors.New("it is in memory")
+	if _, err := n.CopyReplica(t.Context(), &api.CopyReplicaRequest{Worker: "w1", Replica: 8}); !errors.Is(err, unfit) {
+		t.Errorf("a replica for a disk that is not fit: %v", err)
+	}
 }
 
 func TestRefusesReplicasThatNobodyWouldDelete(t *testing.T) {
