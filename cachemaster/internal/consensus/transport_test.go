@@ -30,7 +30,11 @@ func voter(t *testing.T, id string) (_ *raft.NetworkTransport, asked *atomic.Int
 			}
 		}
 	}()
-	t.Cleanup(func() { <-done; must.OK(t, trans.Close()) })
+	t.Cleanup(func() {
+		<-done
+		trans.CloseStreams() // Close leaves idle connections to the garbage collector
+		must.OK(t, trans.Close())
+	})
 	return trans, asked
 }
 
