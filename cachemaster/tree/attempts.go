@@ -63,7 +63,7 @@ func (c *change) begin(k *Key, n Inode) uint64 {
 }
 
 // bringAbout notes that the directories above k may exist in the under-store, as they do with its
-// object. Those that were removed are deleted again.
+// object. Those that were removed are deleted again, for the same flushes that wait for k's next state.
 func (c *change) bringAbout(k *Key) {
 	for dir, _ := ufs.Split(k.Path()); dir != ""; dir, _ = ufs.Split(dir) {
 		above := c.key(dir + "/")
@@ -74,7 +74,7 @@ func (c *change) bringAbout(k *Key) {
 		if n := c.InodeOf(above); n.Exists() {
 			c.saveKey(above, n)
 		} else {
-			c.touchKey(above, n, &api.TreeBacklog{Closed: true})
+			c.touchKey(above, n, &api.TreeBacklog{Order: k.GetPinned().GetNext().GetOrder(), Closed: true})
 		}
 	}
 }

@@ -230,6 +230,19 @@ func (r *rig) changes() (keys []string) {
 	return keys
 }
 
+// The round uploads a marker that is gone, and so makes a directory that is gone too.
+func TestFlushWaitsForADirectoryThatARoundBringsBack(t *testing.T) {
+	withRig(t, nil, func(r *rig) {
+		r.locked(func() { r.bucket.failing["model"] = true })
+		r.save("model", "1")
+		r.save("out/_SUCCESS", "1")
+		r.sleep(20 * time.Second)
+		r.mustRemove("out/_SUCCESS", "out/")
+		r.locked(func() { r.bucket.failing["model"], r.bucket.refused["out"] = false, true })
+		r.wantFailed("/out REFUSED")
+	})
+}
+
 func TestOrderWithinARound(t *testing.T) {
 	withRig(t, nil, func(r *rig) {
 		for _, p := range []string{"old", "out/_SUCCESS", "out/part-a", "x", "y"} {
