@@ -7,6 +7,7 @@ import (
 	"math/rand/v2"
 	"os"
 	"path/filepath"
+	"runtime/debug"
 	"slices"
 	"strings"
 	"testing"
@@ -173,6 +174,9 @@ func TestReadsFindFlippedBits(t *testing.T) {
 	flipping(t, filled(t, m, true), func(tx *bbolt.Tx) error {
 		if err := damage.CheckPages(tx, nil); err != nil && (testmode.Race || strings.Contains(err.Error(), "used twice")) {
 			return nil // the process would end: bbolt follows a cycle for ever, and the race detector forbids wild pointers
+		} else if err != nil {
+			// So would a garbage collection that meets a wild pointer into the heap, where bbolt copies small buckets.
+			defer debug.SetGCPercent(debug.SetGCPercent(-1))
 		}
 		if damage.In(records.CheckRoot(tx)) != nil {
 			return nil //nolint:nilerr // damage that is found is a right answer
