@@ -179,7 +179,7 @@ func TestReadsFindFlippedBits(t *testing.T) {
 			defer debug.SetGCPercent(debug.SetGCPercent(-1))
 		}
 		if damage.In(records.CheckRoot(tx)) != nil {
-			return nil //nolint:nilerr // damage that is found is a right answer
+			return nil // damage that is found is a right answer
 		}
 		return m.differs(func() *records.Table { return records.Open(tx, t.Name()) }, keys)
 	})
