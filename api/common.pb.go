@@ -88,14 +88,17 @@ type Entry struct {
 	Spread      bool   `protobuf:"varint,11,opt,name=spread,proto3" json:"spread,omitempty"`                              // no replicas are kept on the hosts that read it
 	// The nanoseconds that the time has beyond mtime_ms, plus 1. 0: there are none, or
 	// the master does not say; then an mtime_ms of 0 is unknown.
-	MtimeRest     uint32 `protobuf:"varint,50,opt,name=mtime_rest,json=mtimeRest,proto3" json:"mtime_rest,omitempty"`
-	Writable      bool   `protobuf:"varint,90,opt,name=writable,proto3" json:"writable,omitempty"` // of directories too, as the next two
-	Attr          *Attr  `protobuf:"bytes,91,opt,name=attr,proto3" json:"attr,omitempty"`
-	StrictAttr    bool   `protobuf:"varint,92,opt,name=strict_attr,json=strictAttr,proto3" json:"strict_attr,omitempty"`      // changes of attributes that are not kept are refused
-	Marker        bool   `protobuf:"varint,93,opt,name=marker,proto3" json:"marker,omitempty"`                                // of a directory: it stands for the object that marks it
-	StorageClass  string `protobuf:"bytes,94,opt,name=storage_class,json=storageClass,proto3" json:"storage_class,omitempty"` // of an object, unless it is STANDARD
-	WriteBack     bool   `protobuf:"varint,95,opt,name=write_back,json=writeBack,proto3" json:"write_back,omitempty"`         // of directories too: a tree lies over its under-store
-	Restricted    bool   `protobuf:"varint,96,opt,name=restricted,proto3" json:"restricted,omitempty"`                        // modes may close the file to some users, so a gateway asks again for each
+	MtimeRest    uint32 `protobuf:"varint,50,opt,name=mtime_rest,json=mtimeRest,proto3" json:"mtime_rest,omitempty"`
+	Writable     bool   `protobuf:"varint,90,opt,name=writable,proto3" json:"writable,omitempty"` // of directories too, as the next two
+	Attr         *Attr  `protobuf:"bytes,91,opt,name=attr,proto3" json:"attr,omitempty"`
+	StrictAttr   bool   `protobuf:"varint,92,opt,name=strict_attr,json=strictAttr,proto3" json:"strict_attr,omitempty"`      // changes of attributes that are not kept are refused
+	Marker       bool   `protobuf:"varint,93,opt,name=marker,proto3" json:"marker,omitempty"`                                // of a directory: it stands for the object that marks it
+	StorageClass string `protobuf:"bytes,94,opt,name=storage_class,json=storageClass,proto3" json:"storage_class,omitempty"` // of an object, unless it is STANDARD
+	WriteBack    bool   `protobuf:"varint,95,opt,name=write_back,json=writeBack,proto3" json:"write_back,omitempty"`         // of directories too: a tree lies over its under-store
+	Restricted   bool   `protobuf:"varint,96,opt,name=restricted,proto3" json:"restricted,omitempty"`                        // modes may close the file to some users, so a gateway asks again for each
+	// The inode of the directory under whose lease the holder that has asked may cache the entry: its own, or that
+	// which has the file.
+	Lease         uint64 `protobuf:"varint,97,opt,name=lease,proto3" json:"lease,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -261,6 +264,13 @@ func (x *Entry) GetRestricted() bool {
 		return x.Restricted
 	}
 	return false
+}
+
+func (x *Entry) GetLease() uint64 {
+	if x != nil {
+		return x.Lease
+	}
+	return 0
 }
 
 // UFSMount binds a path of the namespace to an under-store.
@@ -2237,7 +2247,7 @@ var File_common_proto protoreflect.FileDescriptor
 
 const file_common_proto_rawDesc = "" +
 	"\n" +
-	"\fcommon.proto\x12\vmillrace.v1\"\xac\x04\n" +
+	"\fcommon.proto\x12\vmillrace.v1\"\xc2\x04\n" +
 	"\x05Entry\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\fR\x04path\x12)\n" +
 	"\x04type\x18\x02 \x01(\x0e2\x15.millrace.v1.FileTypeR\x04type\x12\x12\n" +
@@ -2264,7 +2274,8 @@ const file_common_proto_rawDesc = "" +
 	"write_back\x18_ \x01(\bR\twriteBack\x12\x1e\n" +
 	"\n" +
 	"restricted\x18` \x01(\bR\n" +
-	"restricted\"\xc7\x02\n" +
+	"restricted\x12\x14\n" +
+	"\x05lease\x18a \x01(\x04R\x05lease\"\xc7\x02\n" +
 	"\bUFSMount\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
 	"\x04path\x18\x02 \x01(\fR\x04path\x12\x10\n" +

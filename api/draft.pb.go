@@ -352,6 +352,7 @@ type DraftCommit struct {
 	Exclusive  bool          `protobuf:"varint,10,opt,name=exclusive,proto3" json:"exclusive,omitempty"` // strict also holds for a commit by inode, which is otherwise merged
 	Upload     *ClientUpload `protobuf:"bytes,11,opt,name=upload,proto3" json:"upload,omitempty"`        // as in TreeCommit
 	Retain     bool          `protobuf:"varint,12,opt,name=retain,proto3" json:"retain,omitempty"`       // the draft is to stay if there is no space for the commit
+	Holder     uint64        `protobuf:"fixed64,18,opt,name=holder,proto3" json:"holder,omitempty"`      // as in TreeOp
 	// As in TreeCommit:
 	Edit          bool        `protobuf:"varint,13,opt,name=edit,proto3" json:"edit,omitempty"`
 	Unclosed      bool        `protobuf:"varint,14,opt,name=unclosed,proto3" json:"unclosed,omitempty"`
@@ -474,6 +475,13 @@ func (x *DraftCommit) GetRetain() bool {
 		return x.Retain
 	}
 	return false
+}
+
+func (x *DraftCommit) GetHolder() uint64 {
+	if x != nil {
+		return x.Holder
+	}
+	return 0
 }
 
 func (x *DraftCommit) GetEdit() bool {
@@ -806,7 +814,7 @@ const file_draft_proto_rawDesc = "" +
 	"\x04save\x18\x18 \x01(\bR\x04save\x1a:\n" +
 	"\fHeadersEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01\"\x91\x04\n" +
+	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01\"\xa9\x04\n" +
 	"\vDraftCommit\x12\x19\n" +
 	"\buntil_ms\x18\x01 \x01(\x03R\auntilMs\x12\x16\n" +
 	"\x06strict\x18\x02 \x01(\bR\x06strict\x12+\n" +
@@ -822,7 +830,8 @@ const file_draft_proto_rawDesc = "" +
 	"\texclusive\x18\n" +
 	" \x01(\bR\texclusive\x121\n" +
 	"\x06upload\x18\v \x01(\v2\x19.millrace.v1.ClientUploadR\x06upload\x12\x16\n" +
-	"\x06retain\x18\f \x01(\bR\x06retain\x12\x12\n" +
+	"\x06retain\x18\f \x01(\bR\x06retain\x12\x16\n" +
+	"\x06holder\x18\x12 \x01(\x06R\x06holder\x12\x12\n" +
 	"\x04edit\x18\r \x01(\bR\x04edit\x12\x1a\n" +
 	"\bunclosed\x18\x0e \x01(\bR\bunclosed\x127\n" +
 	"\n" +

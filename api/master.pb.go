@@ -313,7 +313,8 @@ type StatReply struct {
 	Entry         *Entry                 `protobuf:"bytes,1,opt,name=entry,proto3" json:"entry,omitempty"`                     // absent: nothing is there, as the under-store said
 	ValidMs       int64                  `protobuf:"varint,2,opt,name=valid_ms,json=validMs,proto3" json:"valid_ms,omitempty"` // how long the answer may be used without asking again
 	AppliedIndex  uint64                 `protobuf:"varint,3,opt,name=applied_index,json=appliedIndex,proto3" json:"applied_index,omitempty"`
-	Parts         *ClientParts           `protobuf:"bytes,4,opt,name=parts,proto3" json:"parts,omitempty"` // if they were asked for, and the entry has an etag
+	Parts         *ClientParts           `protobuf:"bytes,4,opt,name=parts,proto3" json:"parts,omitempty"`                     // if they were asked for, and the entry has an etag
+	NamedMs       int64                  `protobuf:"varint,5,opt,name=named_ms,json=namedMs,proto3" json:"named_ms,omitempty"` // of a file in the tree of write-back: how long nobody need look for a change of its object
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -374,6 +375,13 @@ func (x *StatReply) GetParts() *ClientParts {
 		return x.Parts
 	}
 	return nil
+}
+
+func (x *StatReply) GetNamedMs() int64 {
+	if x != nil {
+		return x.NamedMs
+	}
+	return 0
 }
 
 type ListRequest struct {
@@ -3501,12 +3509,13 @@ const file_master_proto_rawDesc = "" +
 	"subscriber\x18\a \x01(\tR\n" +
 	"subscriber\x12\x1d\n" +
 	"\n" +
-	"with_parts\x18\b \x01(\bR\twithParts\"\xa5\x01\n" +
+	"with_parts\x18\b \x01(\bR\twithParts\"\xc0\x01\n" +
 	"\tStatReply\x12(\n" +
 	"\x05entry\x18\x01 \x01(\v2\x12.millrace.v1.EntryR\x05entry\x12\x19\n" +
 	"\bvalid_ms\x18\x02 \x01(\x03R\avalidMs\x12#\n" +
 	"\rapplied_index\x18\x03 \x01(\x04R\fappliedIndex\x12.\n" +
-	"\x05parts\x18\x04 \x01(\v2\x18.millrace.v1.ClientPartsR\x05parts\"\x84\x03\n" +
+	"\x05parts\x18\x04 \x01(\v2\x18.millrace.v1.ClientPartsR\x05parts\x12\x19\n" +
+	"\bnamed_ms\x18\x05 \x01(\x03R\anamedMs\"\x84\x03\n" +
 	"\vListRequest\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\fR\x04path\x12\x1c\n" +
 	"\trecursive\x18\x02 \x01(\bR\trecursive\x12\x1f\n" +

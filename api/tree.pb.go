@@ -22,9 +22,10 @@ const (
 )
 
 type TreeLookupRequest struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	Inode uint64                 `protobuf:"varint,1,opt,name=inode,proto3" json:"inode,omitempty"`
-	Name  []byte                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Inode  uint64                 `protobuf:"varint,1,opt,name=inode,proto3" json:"inode,omitempty"`
+	Name   []byte                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	Holder uint64                 `protobuf:"fixed64,5,opt,name=holder,proto3" json:"holder,omitempty"` // asks for leases; see RenewLeasesReply
 	// Under write-back, and without a name:
 	ToWrite       bool `protobuf:"varint,3,opt,name=to_write,json=toWrite,proto3" json:"to_write,omitempty"` // the version of the file's object is checked first
 	Secure        bool `protobuf:"varint,4,opt,name=secure,proto3" json:"secure,omitempty"`                  // the leader waits a moment for the copy of a renamed object
@@ -76,6 +77,13 @@ func (x *TreeLookupRequest) GetName() []byte {
 	return nil
 }
 
+func (x *TreeLookupRequest) GetHolder() uint64 {
+	if x != nil {
+		return x.Holder
+	}
+	return 0
+}
+
 func (x *TreeLookupRequest) GetToWrite() bool {
 	if x != nil {
 		return x.ToWrite
@@ -91,10 +99,14 @@ func (x *TreeLookupRequest) GetSecure() bool {
 }
 
 type TreeLookupReply struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Entry         *Entry                 `protobuf:"bytes,1,opt,name=entry,proto3" json:"entry,omitempty"`      // with its ticket; none if the name is free
-	Dir           []byte                 `protobuf:"bytes,2,opt,name=dir,proto3" json:"dir,omitempty"`          // the present path of the directory that was asked about a name; empty if it is removed
-	Copying       bool                   `protobuf:"varint,3,opt,name=copying,proto3" json:"copying,omitempty"` // as in TreeChangeReply
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Entry   *Entry                 `protobuf:"bytes,1,opt,name=entry,proto3" json:"entry,omitempty"`      // with its ticket; none if the name is free
+	Dir     []byte                 `protobuf:"bytes,2,opt,name=dir,proto3" json:"dir,omitempty"`          // the present path of the directory that was asked about a name; empty if it is removed
+	Copying bool                   `protobuf:"varint,3,opt,name=copying,proto3" json:"copying,omitempty"` // as in TreeChangeReply
+	Leased  bool                   `protobuf:"varint,4,opt,name=leased,proto3" json:"leased,omitempty"`   // that directory is, to the holder
+	// If the name is free in a small directory that is leased:
+	Complete      bool     `protobuf:"varint,5,opt,name=complete,proto3" json:"complete,omitempty"`
+	Names         [][]byte `protobuf:"bytes,6,rep,name=names,proto3" json:"names,omitempty"` // all that it has
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -150,10 +162,32 @@ func (x *TreeLookupReply) GetCopying() bool {
 	return false
 }
 
+func (x *TreeLookupReply) GetLeased() bool {
+	if x != nil {
+		return x.Leased
+	}
+	return false
+}
+
+func (x *TreeLookupReply) GetComplete() bool {
+	if x != nil {
+		return x.Complete
+	}
+	return false
+}
+
+func (x *TreeLookupReply) GetNames() [][]byte {
+	if x != nil {
+		return x.Names
+	}
+	return nil
+}
+
 type TreeReadDirRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Inode         uint64                 `protobuf:"varint,1,opt,name=inode,proto3" json:"inode,omitempty"`
-	After         []byte                 `protobuf:"bytes,2,opt,name=after,proto3" json:"after,omitempty"` // the cursor of the page before
+	After         []byte                 `protobuf:"bytes,2,opt,name=after,proto3" json:"after,omitempty"`     // the cursor of the page before
+	Holder        uint64                 `protobuf:"fixed64,3,opt,name=holder,proto3" json:"holder,omitempty"` // as in TreeLookupRequest
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -202,11 +236,19 @@ func (x *TreeReadDirRequest) GetAfter() []byte {
 	return nil
 }
 
+func (x *TreeReadDirRequest) GetHolder() uint64 {
+	if x != nil {
+		return x.Holder
+	}
+	return 0
+}
+
 type TreeReadDirReply struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Entries       []*Entry               `protobuf:"bytes,1,rep,name=entries,proto3" json:"entries,omitempty"`
 	Cursor        []byte                 `protobuf:"bytes,2,opt,name=cursor,proto3" json:"cursor,omitempty"` // empty: this is the last page
 	Names         [][]byte               `protobuf:"bytes,3,rep,name=names,proto3" json:"names,omitempty"`   // of the entries
+	Leased        []byte                 `protobuf:"bytes,4,opt,name=leased,proto3" json:"leased,omitempty"` // the path of the directory, if it is leased to the holder
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -258,6 +300,13 @@ func (x *TreeReadDirReply) GetCursor() []byte {
 func (x *TreeReadDirReply) GetNames() [][]byte {
 	if x != nil {
 		return x.Names
+	}
+	return nil
+}
+
+func (x *TreeReadDirReply) GetLeased() []byte {
+	if x != nil {
+		return x.Leased
 	}
 	return nil
 }
@@ -1279,6 +1328,142 @@ func (x *PendingTruncation) GetAwaited() bool {
 	return false
 }
 
+type RenewLeasesRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Session       uint64                 `protobuf:"varint,1,opt,name=session,proto3" json:"session,omitempty"`  // 0: the caller only leaves
+	Holder        uint64                 `protobuf:"fixed64,2,opt,name=holder,proto3" json:"holder,omitempty"`   // 0: it joins. It confirms the recalls of its last renewal
+	Left          uint64                 `protobuf:"fixed64,3,opt,name=left,proto3" json:"left,omitempty"`       // an earlier holder of the caller, which has dropped all its leases
+	Used          []uint64               `protobuf:"varint,4,rep,packed,name=used,proto3" json:"used,omitempty"` // files under write-back that it has looked up by itself since its last renewal
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RenewLeasesRequest) Reset() {
+	*x = RenewLeasesRequest{}
+	mi := &file_tree_proto_msgTypes[21]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RenewLeasesRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RenewLeasesRequest) ProtoMessage() {}
+
+func (x *RenewLeasesRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_tree_proto_msgTypes[21]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RenewLeasesRequest.ProtoReflect.Descriptor instead.
+func (*RenewLeasesRequest) Descriptor() ([]byte, []int) {
+	return file_tree_proto_rawDescGZIP(), []int{21}
+}
+
+func (x *RenewLeasesRequest) GetSession() uint64 {
+	if x != nil {
+		return x.Session
+	}
+	return 0
+}
+
+func (x *RenewLeasesRequest) GetHolder() uint64 {
+	if x != nil {
+		return x.Holder
+	}
+	return 0
+}
+
+func (x *RenewLeasesRequest) GetLeft() uint64 {
+	if x != nil {
+		return x.Left
+	}
+	return 0
+}
+
+func (x *RenewLeasesRequest) GetUsed() []uint64 {
+	if x != nil {
+		return x.Used
+	}
+	return nil
+}
+
+type RenewLeasesReply struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Expired       bool                   `protobuf:"varint,1,opt,name=expired,proto3" json:"expired,omitempty"`                // the session is
+	Holder        uint64                 `protobuf:"fixed64,2,opt,name=holder,proto3" json:"holder,omitempty"`                 // 0: all its leases are lost
+	ValidMs       int64                  `protobuf:"varint,3,opt,name=valid_ms,json=validMs,proto3" json:"valid_ms,omitempty"` // from when the request was sent
+	Recalled      []uint64               `protobuf:"varint,4,rep,packed,name=recalled,proto3" json:"recalled,omitempty"`       // directories
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RenewLeasesReply) Reset() {
+	*x = RenewLeasesReply{}
+	mi := &file_tree_proto_msgTypes[22]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RenewLeasesReply) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RenewLeasesReply) ProtoMessage() {}
+
+func (x *RenewLeasesReply) ProtoReflect() protoreflect.Message {
+	mi := &file_tree_proto_msgTypes[22]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RenewLeasesReply.ProtoReflect.Descriptor instead.
+func (*RenewLeasesReply) Descriptor() ([]byte, []int) {
+	return file_tree_proto_rawDescGZIP(), []int{22}
+}
+
+func (x *RenewLeasesReply) GetExpired() bool {
+	if x != nil {
+		return x.Expired
+	}
+	return false
+}
+
+func (x *RenewLeasesReply) GetHolder() uint64 {
+	if x != nil {
+		return x.Holder
+	}
+	return 0
+}
+
+func (x *RenewLeasesReply) GetValidMs() int64 {
+	if x != nil {
+		return x.ValidMs
+	}
+	return 0
+}
+
+func (x *RenewLeasesReply) GetRecalled() []uint64 {
+	if x != nil {
+		return x.Recalled
+	}
+	return nil
+}
+
 type ReleaseRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Session       uint64                 `protobuf:"varint,1,opt,name=session,proto3" json:"session,omitempty"`
@@ -1288,7 +1473,7 @@ type ReleaseRequest struct {
 
 func (x *ReleaseRequest) Reset() {
 	*x = ReleaseRequest{}
-	mi := &file_tree_proto_msgTypes[21]
+	mi := &file_tree_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1300,7 +1485,7 @@ func (x *ReleaseRequest) String() string {
 func (*ReleaseRequest) ProtoMessage() {}
 
 func (x *ReleaseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tree_proto_msgTypes[21]
+	mi := &file_tree_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1313,7 +1498,7 @@ func (x *ReleaseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseRequest.ProtoReflect.Descriptor instead.
 func (*ReleaseRequest) Descriptor() ([]byte, []int) {
-	return file_tree_proto_rawDescGZIP(), []int{21}
+	return file_tree_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *ReleaseRequest) GetSession() uint64 {
@@ -1331,7 +1516,7 @@ type ReleaseReply struct {
 
 func (x *ReleaseReply) Reset() {
 	*x = ReleaseReply{}
-	mi := &file_tree_proto_msgTypes[22]
+	mi := &file_tree_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1343,7 +1528,7 @@ func (x *ReleaseReply) String() string {
 func (*ReleaseReply) ProtoMessage() {}
 
 func (x *ReleaseReply) ProtoReflect() protoreflect.Message {
-	mi := &file_tree_proto_msgTypes[22]
+	mi := &file_tree_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1356,7 +1541,7 @@ func (x *ReleaseReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseReply.ProtoReflect.Descriptor instead.
 func (*ReleaseReply) Descriptor() ([]byte, []int) {
-	return file_tree_proto_rawDescGZIP(), []int{22}
+	return file_tree_proto_rawDescGZIP(), []int{24}
 }
 
 type ChangeSegmentsRequest struct {
@@ -1370,7 +1555,7 @@ type ChangeSegmentsRequest struct {
 
 func (x *ChangeSegmentsRequest) Reset() {
 	*x = ChangeSegmentsRequest{}
-	mi := &file_tree_proto_msgTypes[23]
+	mi := &file_tree_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1382,7 +1567,7 @@ func (x *ChangeSegmentsRequest) String() string {
 func (*ChangeSegmentsRequest) ProtoMessage() {}
 
 func (x *ChangeSegmentsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tree_proto_msgTypes[23]
+	mi := &file_tree_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1395,7 +1580,7 @@ func (x *ChangeSegmentsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeSegmentsRequest.ProtoReflect.Descriptor instead.
 func (*ChangeSegmentsRequest) Descriptor() ([]byte, []int) {
-	return file_tree_proto_rawDescGZIP(), []int{23}
+	return file_tree_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *ChangeSegmentsRequest) GetOp() *TreeOp {
@@ -1429,7 +1614,7 @@ type ChangeSegmentsReply struct {
 
 func (x *ChangeSegmentsReply) Reset() {
 	*x = ChangeSegmentsReply{}
-	mi := &file_tree_proto_msgTypes[24]
+	mi := &file_tree_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1441,7 +1626,7 @@ func (x *ChangeSegmentsReply) String() string {
 func (*ChangeSegmentsReply) ProtoMessage() {}
 
 func (x *ChangeSegmentsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_tree_proto_msgTypes[24]
+	mi := &file_tree_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1454,7 +1639,7 @@ func (x *ChangeSegmentsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeSegmentsReply.ProtoReflect.Descriptor instead.
 func (*ChangeSegmentsReply) Descriptor() ([]byte, []int) {
-	return file_tree_proto_rawDescGZIP(), []int{24}
+	return file_tree_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *ChangeSegmentsReply) GetExpired() bool {
@@ -1483,7 +1668,7 @@ type TreeCommitRequest struct {
 
 func (x *TreeCommitRequest) Reset() {
 	*x = TreeCommitRequest{}
-	mi := &file_tree_proto_msgTypes[25]
+	mi := &file_tree_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1495,7 +1680,7 @@ func (x *TreeCommitRequest) String() string {
 func (*TreeCommitRequest) ProtoMessage() {}
 
 func (x *TreeCommitRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tree_proto_msgTypes[25]
+	mi := &file_tree_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1508,7 +1693,7 @@ func (x *TreeCommitRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeCommitRequest.ProtoReflect.Descriptor instead.
 func (*TreeCommitRequest) Descriptor() ([]byte, []int) {
-	return file_tree_proto_rawDescGZIP(), []int{25}
+	return file_tree_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *TreeCommitRequest) GetOp() *TreeOp {
@@ -1560,7 +1745,7 @@ type ExtentsRequest struct {
 
 func (x *ExtentsRequest) Reset() {
 	*x = ExtentsRequest{}
-	mi := &file_tree_proto_msgTypes[26]
+	mi := &file_tree_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1572,7 +1757,7 @@ func (x *ExtentsRequest) String() string {
 func (*ExtentsRequest) ProtoMessage() {}
 
 func (x *ExtentsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tree_proto_msgTypes[26]
+	mi := &file_tree_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1585,7 +1770,7 @@ func (x *ExtentsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExtentsRequest.ProtoReflect.Descriptor instead.
 func (*ExtentsRequest) Descriptor() ([]byte, []int) {
-	return file_tree_proto_rawDescGZIP(), []int{26}
+	return file_tree_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *ExtentsRequest) GetVolume() uint64 {
@@ -1685,7 +1870,7 @@ type ExtentsReply struct {
 
 func (x *ExtentsReply) Reset() {
 	*x = ExtentsReply{}
-	mi := &file_tree_proto_msgTypes[27]
+	mi := &file_tree_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1697,7 +1882,7 @@ func (x *ExtentsReply) String() string {
 func (*ExtentsReply) ProtoMessage() {}
 
 func (x *ExtentsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_tree_proto_msgTypes[27]
+	mi := &file_tree_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1710,7 +1895,7 @@ func (x *ExtentsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExtentsReply.ProtoReflect.Descriptor instead.
 func (*ExtentsReply) Descriptor() ([]byte, []int) {
-	return file_tree_proto_rawDescGZIP(), []int{27}
+	return file_tree_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *ExtentsReply) GetExtents() []*TreeExtent {
@@ -1793,7 +1978,7 @@ type StatFileRequest struct {
 
 func (x *StatFileRequest) Reset() {
 	*x = StatFileRequest{}
-	mi := &file_tree_proto_msgTypes[28]
+	mi := &file_tree_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1805,7 +1990,7 @@ func (x *StatFileRequest) String() string {
 func (*StatFileRequest) ProtoMessage() {}
 
 func (x *StatFileRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tree_proto_msgTypes[28]
+	mi := &file_tree_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1818,7 +2003,7 @@ func (x *StatFileRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatFileRequest.ProtoReflect.Descriptor instead.
 func (*StatFileRequest) Descriptor() ([]byte, []int) {
-	return file_tree_proto_rawDescGZIP(), []int{28}
+	return file_tree_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *StatFileRequest) GetVolume() uint64 {
@@ -1845,7 +2030,7 @@ type StepDraftRequest struct {
 
 func (x *StepDraftRequest) Reset() {
 	*x = StepDraftRequest{}
-	mi := &file_tree_proto_msgTypes[29]
+	mi := &file_tree_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1857,7 +2042,7 @@ func (x *StepDraftRequest) String() string {
 func (*StepDraftRequest) ProtoMessage() {}
 
 func (x *StepDraftRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tree_proto_msgTypes[29]
+	mi := &file_tree_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1870,7 +2055,7 @@ func (x *StepDraftRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepDraftRequest.ProtoReflect.Descriptor instead.
 func (*StepDraftRequest) Descriptor() ([]byte, []int) {
-	return file_tree_proto_rawDescGZIP(), []int{29}
+	return file_tree_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *StepDraftRequest) GetOp() *TreeOp {
@@ -1895,7 +2080,7 @@ type StepDraftReply struct {
 
 func (x *StepDraftReply) Reset() {
 	*x = StepDraftReply{}
-	mi := &file_tree_proto_msgTypes[30]
+	mi := &file_tree_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1907,7 +2092,7 @@ func (x *StepDraftReply) String() string {
 func (*StepDraftReply) ProtoMessage() {}
 
 func (x *StepDraftReply) ProtoReflect() protoreflect.Message {
-	mi := &file_tree_proto_msgTypes[30]
+	mi := &file_tree_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1920,7 +2105,7 @@ func (x *StepDraftReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StepDraftReply.ProtoReflect.Descriptor instead.
 func (*StepDraftReply) Descriptor() ([]byte, []int) {
-	return file_tree_proto_rawDescGZIP(), []int{30}
+	return file_tree_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *StepDraftReply) GetExpired() bool {
@@ -1963,23 +2148,29 @@ var File_tree_proto protoreflect.FileDescriptor
 const file_tree_proto_rawDesc = "" +
 	"\n" +
 	"\n" +
-	"tree.proto\x12\vmillrace.v1\x1a\faccess.proto\x1a\fcommon.proto\x1a\rreplica.proto\x1a\x0ftreestate.proto\"p\n" +
+	"tree.proto\x12\vmillrace.v1\x1a\faccess.proto\x1a\fcommon.proto\x1a\rreplica.proto\x1a\x0ftreestate.proto\"\x88\x01\n" +
 	"\x11TreeLookupRequest\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x12\n" +
-	"\x04name\x18\x02 \x01(\fR\x04name\x12\x19\n" +
+	"\x04name\x18\x02 \x01(\fR\x04name\x12\x16\n" +
+	"\x06holder\x18\x05 \x01(\x06R\x06holder\x12\x19\n" +
 	"\bto_write\x18\x03 \x01(\bR\atoWrite\x12\x16\n" +
-	"\x06secure\x18\x04 \x01(\bR\x06secure\"g\n" +
+	"\x06secure\x18\x04 \x01(\bR\x06secure\"\xb1\x01\n" +
 	"\x0fTreeLookupReply\x12(\n" +
 	"\x05entry\x18\x01 \x01(\v2\x12.millrace.v1.EntryR\x05entry\x12\x10\n" +
 	"\x03dir\x18\x02 \x01(\fR\x03dir\x12\x18\n" +
-	"\acopying\x18\x03 \x01(\bR\acopying\"@\n" +
+	"\acopying\x18\x03 \x01(\bR\acopying\x12\x16\n" +
+	"\x06leased\x18\x04 \x01(\bR\x06leased\x12\x1a\n" +
+	"\bcomplete\x18\x05 \x01(\bR\bcomplete\x12\x14\n" +
+	"\x05names\x18\x06 \x03(\fR\x05names\"X\n" +
 	"\x12TreeReadDirRequest\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x14\n" +
-	"\x05after\x18\x02 \x01(\fR\x05after\"n\n" +
+	"\x05after\x18\x02 \x01(\fR\x05after\x12\x16\n" +
+	"\x06holder\x18\x03 \x01(\x06R\x06holder\"\x86\x01\n" +
 	"\x10TreeReadDirReply\x12,\n" +
 	"\aentries\x18\x01 \x03(\v2\x12.millrace.v1.EntryR\aentries\x12\x16\n" +
 	"\x06cursor\x18\x02 \x01(\fR\x06cursor\x12\x14\n" +
-	"\x05names\x18\x03 \x03(\fR\x05names\"=\n" +
+	"\x05names\x18\x03 \x03(\fR\x05names\x12\x16\n" +
+	"\x06leased\x18\x04 \x01(\fR\x06leased\"=\n" +
 	"\x0fTreeXattrsReply\x12*\n" +
 	"\x06xattrs\x18\x01 \x03(\v2\x12.millrace.v1.XattrR\x06xattrs\"\x86\x02\n" +
 	"\x0fTreeChangeReply\x12(\n" +
@@ -2055,7 +2246,17 @@ const file_tree_proto_rawDesc = "" +
 	"\x06volume\x18\x01 \x01(\x04R\x06volume\x12\x14\n" +
 	"\x05inode\x18\x02 \x01(\x04R\x05inode\x12\x0e\n" +
 	"\x02id\x18\x03 \x01(\x04R\x02id\x12\x18\n" +
-	"\aawaited\x18\x04 \x01(\bR\aawaited\"*\n" +
+	"\aawaited\x18\x04 \x01(\bR\aawaited\"n\n" +
+	"\x12RenewLeasesRequest\x12\x18\n" +
+	"\asession\x18\x01 \x01(\x04R\asession\x12\x16\n" +
+	"\x06holder\x18\x02 \x01(\x06R\x06holder\x12\x12\n" +
+	"\x04left\x18\x03 \x01(\x06R\x04left\x12\x12\n" +
+	"\x04used\x18\x04 \x03(\x04R\x04used\"{\n" +
+	"\x10RenewLeasesReply\x12\x18\n" +
+	"\aexpired\x18\x01 \x01(\bR\aexpired\x12\x16\n" +
+	"\x06holder\x18\x02 \x01(\x06R\x06holder\x12\x19\n" +
+	"\bvalid_ms\x18\x03 \x01(\x03R\avalidMs\x12\x1a\n" +
+	"\brecalled\x18\x04 \x03(\x04R\brecalled\"*\n" +
 	"\x0eReleaseRequest\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\"\x0e\n" +
 	"\fReleaseReply\"r\n" +
@@ -2125,11 +2326,12 @@ const file_tree_proto_rawDesc = "" +
 	"\bFindNext\x12\x1c.millrace.v1.FindNextRequest\x1a\x1a.millrace.v1.FindNextReply\x12C\n" +
 	"\x05Space\x12\x1d.millrace.v1.TreeSpaceRequest\x1a\x1b.millrace.v1.TreeSpaceReply\x12D\n" +
 	"\bListKept\x12\x1c.millrace.v1.ListKeptRequest\x1a\x1a.millrace.v1.ListKeptReply\x12M\n" +
-	"\vDiscardKept\x12\x1f.millrace.v1.DiscardKeptRequest\x1a\x1d.millrace.v1.DiscardKeptReply2\xd3\x01\n" +
+	"\vDiscardKept\x12\x1f.millrace.v1.DiscardKeptRequest\x1a\x1d.millrace.v1.DiscardKeptReply2\xa2\x02\n" +
 	"\x0eSessionService\x12A\n" +
 	"\aAcquire\x12\x1b.millrace.v1.AcquireRequest\x1a\x19.millrace.v1.AcquireReply\x12;\n" +
 	"\x05Renew\x12\x19.millrace.v1.RenewRequest\x1a\x17.millrace.v1.RenewReply\x12A\n" +
-	"\aRelease\x12\x1b.millrace.v1.ReleaseRequest\x1a\x19.millrace.v1.ReleaseReply2\x84\x03\n" +
+	"\aRelease\x12\x1b.millrace.v1.ReleaseRequest\x1a\x19.millrace.v1.ReleaseReply\x12M\n" +
+	"\vRenewLeases\x12\x1f.millrace.v1.RenewLeasesRequest\x1a\x1d.millrace.v1.RenewLeasesReply2\x84\x03\n" +
 	"\x0eSegmentService\x12V\n" +
 	"\x0eChangeSegments\x12\".millrace.v1.ChangeSegmentsRequest\x1a .millrace.v1.ChangeSegmentsReply\x12F\n" +
 	"\x06Commit\x12\x1e.millrace.v1.TreeCommitRequest\x1a\x1c.millrace.v1.TreeChangeReply\x12A\n" +
@@ -2149,7 +2351,7 @@ func file_tree_proto_rawDescGZIP() []byte {
 	return file_tree_proto_rawDescData
 }
 
-var file_tree_proto_msgTypes = make([]protoimpl.MessageInfo, 33)
+var file_tree_proto_msgTypes = make([]protoimpl.MessageInfo, 35)
 var file_tree_proto_goTypes = []any{
 	(*TreeLookupRequest)(nil),     // 0: millrace.v1.TreeLookupRequest
 	(*TreeLookupReply)(nil),       // 1: millrace.v1.TreeLookupReply
@@ -2172,89 +2374,93 @@ var file_tree_proto_goTypes = []any{
 	(*RenewRequest)(nil),          // 18: millrace.v1.RenewRequest
 	(*RenewReply)(nil),            // 19: millrace.v1.RenewReply
 	(*PendingTruncation)(nil),     // 20: millrace.v1.PendingTruncation
-	(*ReleaseRequest)(nil),        // 21: millrace.v1.ReleaseRequest
-	(*ReleaseReply)(nil),          // 22: millrace.v1.ReleaseReply
-	(*ChangeSegmentsRequest)(nil), // 23: millrace.v1.ChangeSegmentsRequest
-	(*ChangeSegmentsReply)(nil),   // 24: millrace.v1.ChangeSegmentsReply
-	(*TreeCommitRequest)(nil),     // 25: millrace.v1.TreeCommitRequest
-	(*ExtentsRequest)(nil),        // 26: millrace.v1.ExtentsRequest
-	(*ExtentsReply)(nil),          // 27: millrace.v1.ExtentsReply
-	(*StatFileRequest)(nil),       // 28: millrace.v1.StatFileRequest
-	(*StepDraftRequest)(nil),      // 29: millrace.v1.StepDraftRequest
-	(*StepDraftReply)(nil),        // 30: millrace.v1.StepDraftReply
-	nil,                           // 31: millrace.v1.ExtentsReply.PlacesEntry
-	nil,                           // 32: millrace.v1.ExtentsReply.HeadersEntry
-	(*Entry)(nil),                 // 33: millrace.v1.Entry
-	(*Xattr)(nil),                 // 34: millrace.v1.Xattr
-	(*DiskReport)(nil),            // 35: millrace.v1.DiskReport
-	(*TreeOp)(nil),                // 36: millrace.v1.TreeOp
-	(*SegmentPlaces)(nil),         // 37: millrace.v1.SegmentPlaces
-	(*Rights)(nil),                // 38: millrace.v1.Rights
-	(*DraftRef)(nil),              // 39: millrace.v1.DraftRef
-	(*TreeExtent)(nil),            // 40: millrace.v1.TreeExtent
-	(*StoredObject)(nil),          // 41: millrace.v1.StoredObject
-	(*Savepoint)(nil),             // 42: millrace.v1.Savepoint
-	(*ByteRange)(nil),             // 43: millrace.v1.ByteRange
+	(*RenewLeasesRequest)(nil),    // 21: millrace.v1.RenewLeasesRequest
+	(*RenewLeasesReply)(nil),      // 22: millrace.v1.RenewLeasesReply
+	(*ReleaseRequest)(nil),        // 23: millrace.v1.ReleaseRequest
+	(*ReleaseReply)(nil),          // 24: millrace.v1.ReleaseReply
+	(*ChangeSegmentsRequest)(nil), // 25: millrace.v1.ChangeSegmentsRequest
+	(*ChangeSegmentsReply)(nil),   // 26: millrace.v1.ChangeSegmentsReply
+	(*TreeCommitRequest)(nil),     // 27: millrace.v1.TreeCommitRequest
+	(*ExtentsRequest)(nil),        // 28: millrace.v1.ExtentsRequest
+	(*ExtentsReply)(nil),          // 29: millrace.v1.ExtentsReply
+	(*StatFileRequest)(nil),       // 30: millrace.v1.StatFileRequest
+	(*StepDraftRequest)(nil),      // 31: millrace.v1.StepDraftRequest
+	(*StepDraftReply)(nil),        // 32: millrace.v1.StepDraftReply
+	nil,                           // 33: millrace.v1.ExtentsReply.PlacesEntry
+	nil,                           // 34: millrace.v1.ExtentsReply.HeadersEntry
+	(*Entry)(nil),                 // 35: millrace.v1.Entry
+	(*Xattr)(nil),                 // 36: millrace.v1.Xattr
+	(*DiskReport)(nil),            // 37: millrace.v1.DiskReport
+	(*TreeOp)(nil),                // 38: millrace.v1.TreeOp
+	(*SegmentPlaces)(nil),         // 39: millrace.v1.SegmentPlaces
+	(*Rights)(nil),                // 40: millrace.v1.Rights
+	(*DraftRef)(nil),              // 41: millrace.v1.DraftRef
+	(*TreeExtent)(nil),            // 42: millrace.v1.TreeExtent
+	(*StoredObject)(nil),          // 43: millrace.v1.StoredObject
+	(*Savepoint)(nil),             // 44: millrace.v1.Savepoint
+	(*ByteRange)(nil),             // 45: millrace.v1.ByteRange
 }
 var file_tree_proto_depIdxs = []int32{
-	33, // 0: millrace.v1.TreeLookupReply.entry:type_name -> millrace.v1.Entry
-	33, // 1: millrace.v1.TreeReadDirReply.entries:type_name -> millrace.v1.Entry
-	34, // 2: millrace.v1.TreeXattrsReply.xattrs:type_name -> millrace.v1.Xattr
-	33, // 3: millrace.v1.TreeChangeReply.entry:type_name -> millrace.v1.Entry
+	35, // 0: millrace.v1.TreeLookupReply.entry:type_name -> millrace.v1.Entry
+	35, // 1: millrace.v1.TreeReadDirReply.entries:type_name -> millrace.v1.Entry
+	36, // 2: millrace.v1.TreeXattrsReply.xattrs:type_name -> millrace.v1.Xattr
+	35, // 3: millrace.v1.TreeChangeReply.entry:type_name -> millrace.v1.Entry
 	6,  // 4: millrace.v1.TreeChangeReply.copy_up:type_name -> millrace.v1.CopyUp
-	26, // 5: millrace.v1.CopyUp.version:type_name -> millrace.v1.ExtentsRequest
+	28, // 5: millrace.v1.CopyUp.version:type_name -> millrace.v1.ExtentsRequest
 	13, // 6: millrace.v1.ListKeptReply.kept:type_name -> millrace.v1.KeptVersion
-	33, // 7: millrace.v1.KeptVersion.entry:type_name -> millrace.v1.Entry
-	35, // 8: millrace.v1.RenewRequest.disk:type_name -> millrace.v1.DiskReport
+	35, // 7: millrace.v1.KeptVersion.entry:type_name -> millrace.v1.Entry
+	37, // 8: millrace.v1.RenewRequest.disk:type_name -> millrace.v1.DiskReport
 	20, // 9: millrace.v1.RenewReply.truncations:type_name -> millrace.v1.PendingTruncation
-	36, // 10: millrace.v1.ChangeSegmentsRequest.op:type_name -> millrace.v1.TreeOp
-	37, // 11: millrace.v1.ChangeSegmentsReply.allocated:type_name -> millrace.v1.SegmentPlaces
-	36, // 12: millrace.v1.TreeCommitRequest.op:type_name -> millrace.v1.TreeOp
-	38, // 13: millrace.v1.TreeCommitRequest.rights:type_name -> millrace.v1.Rights
-	38, // 14: millrace.v1.ExtentsRequest.rights:type_name -> millrace.v1.Rights
-	39, // 15: millrace.v1.ExtentsRequest.draft:type_name -> millrace.v1.DraftRef
-	40, // 16: millrace.v1.ExtentsReply.extents:type_name -> millrace.v1.TreeExtent
-	31, // 17: millrace.v1.ExtentsReply.places:type_name -> millrace.v1.ExtentsReply.PlacesEntry
-	32, // 18: millrace.v1.ExtentsReply.headers:type_name -> millrace.v1.ExtentsReply.HeadersEntry
-	41, // 19: millrace.v1.ExtentsReply.object:type_name -> millrace.v1.StoredObject
-	36, // 20: millrace.v1.StepDraftRequest.op:type_name -> millrace.v1.TreeOp
-	42, // 21: millrace.v1.StepDraftReply.savepoint:type_name -> millrace.v1.Savepoint
-	43, // 22: millrace.v1.StepDraftReply.ranges:type_name -> millrace.v1.ByteRange
-	37, // 23: millrace.v1.ExtentsReply.PlacesEntry.value:type_name -> millrace.v1.SegmentPlaces
+	38, // 10: millrace.v1.ChangeSegmentsRequest.op:type_name -> millrace.v1.TreeOp
+	39, // 11: millrace.v1.ChangeSegmentsReply.allocated:type_name -> millrace.v1.SegmentPlaces
+	38, // 12: millrace.v1.TreeCommitRequest.op:type_name -> millrace.v1.TreeOp
+	40, // 13: millrace.v1.TreeCommitRequest.rights:type_name -> millrace.v1.Rights
+	40, // 14: millrace.v1.ExtentsRequest.rights:type_name -> millrace.v1.Rights
+	41, // 15: millrace.v1.ExtentsRequest.draft:type_name -> millrace.v1.DraftRef
+	42, // 16: millrace.v1.ExtentsReply.extents:type_name -> millrace.v1.TreeExtent
+	33, // 17: millrace.v1.ExtentsReply.places:type_name -> millrace.v1.ExtentsReply.PlacesEntry
+	34, // 18: millrace.v1.ExtentsReply.headers:type_name -> millrace.v1.ExtentsReply.HeadersEntry
+	43, // 19: millrace.v1.ExtentsReply.object:type_name -> millrace.v1.StoredObject
+	38, // 20: millrace.v1.StepDraftRequest.op:type_name -> millrace.v1.TreeOp
+	44, // 21: millrace.v1.StepDraftReply.savepoint:type_name -> millrace.v1.Savepoint
+	45, // 22: millrace.v1.StepDraftReply.ranges:type_name -> millrace.v1.ByteRange
+	39, // 23: millrace.v1.ExtentsReply.PlacesEntry.value:type_name -> millrace.v1.SegmentPlaces
 	0,  // 24: millrace.v1.TreeService.Lookup:input_type -> millrace.v1.TreeLookupRequest
 	2,  // 25: millrace.v1.TreeService.ReadDir:input_type -> millrace.v1.TreeReadDirRequest
 	0,  // 26: millrace.v1.TreeService.InodeXattrs:input_type -> millrace.v1.TreeLookupRequest
-	36, // 27: millrace.v1.TreeService.Change:input_type -> millrace.v1.TreeOp
+	38, // 27: millrace.v1.TreeService.Change:input_type -> millrace.v1.TreeOp
 	7,  // 28: millrace.v1.TreeService.FindNext:input_type -> millrace.v1.FindNextRequest
 	9,  // 29: millrace.v1.TreeService.Space:input_type -> millrace.v1.TreeSpaceRequest
 	11, // 30: millrace.v1.TreeService.ListKept:input_type -> millrace.v1.ListKeptRequest
 	14, // 31: millrace.v1.TreeService.DiscardKept:input_type -> millrace.v1.DiscardKeptRequest
 	16, // 32: millrace.v1.SessionService.Acquire:input_type -> millrace.v1.AcquireRequest
 	18, // 33: millrace.v1.SessionService.Renew:input_type -> millrace.v1.RenewRequest
-	21, // 34: millrace.v1.SessionService.Release:input_type -> millrace.v1.ReleaseRequest
-	23, // 35: millrace.v1.SegmentService.ChangeSegments:input_type -> millrace.v1.ChangeSegmentsRequest
-	25, // 36: millrace.v1.SegmentService.Commit:input_type -> millrace.v1.TreeCommitRequest
-	26, // 37: millrace.v1.SegmentService.Extents:input_type -> millrace.v1.ExtentsRequest
-	28, // 38: millrace.v1.SegmentService.StatFile:input_type -> millrace.v1.StatFileRequest
-	29, // 39: millrace.v1.SegmentService.StepDraft:input_type -> millrace.v1.StepDraftRequest
-	1,  // 40: millrace.v1.TreeService.Lookup:output_type -> millrace.v1.TreeLookupReply
-	3,  // 41: millrace.v1.TreeService.ReadDir:output_type -> millrace.v1.TreeReadDirReply
-	4,  // 42: millrace.v1.TreeService.InodeXattrs:output_type -> millrace.v1.TreeXattrsReply
-	5,  // 43: millrace.v1.TreeService.Change:output_type -> millrace.v1.TreeChangeReply
-	8,  // 44: millrace.v1.TreeService.FindNext:output_type -> millrace.v1.FindNextReply
-	10, // 45: millrace.v1.TreeService.Space:output_type -> millrace.v1.TreeSpaceReply
-	12, // 46: millrace.v1.TreeService.ListKept:output_type -> millrace.v1.ListKeptReply
-	15, // 47: millrace.v1.TreeService.DiscardKept:output_type -> millrace.v1.DiscardKeptReply
-	17, // 48: millrace.v1.SessionService.Acquire:output_type -> millrace.v1.AcquireReply
-	19, // 49: millrace.v1.SessionService.Renew:output_type -> millrace.v1.RenewReply
-	22, // 50: millrace.v1.SessionService.Release:output_type -> millrace.v1.ReleaseReply
-	24, // 51: millrace.v1.SegmentService.ChangeSegments:output_type -> millrace.v1.ChangeSegmentsReply
-	5,  // 52: millrace.v1.SegmentService.Commit:output_type -> millrace.v1.TreeChangeReply
-	27, // 53: millrace.v1.SegmentService.Extents:output_type -> millrace.v1.ExtentsReply
-	1,  // 54: millrace.v1.SegmentService.StatFile:output_type -> millrace.v1.TreeLookupReply
-	30, // 55: millrace.v1.SegmentService.StepDraft:output_type -> millrace.v1.StepDraftReply
-	40, // [40:56] is the sub-list for method output_type
-	24, // [24:40] is the sub-list for method input_type
+	23, // 34: millrace.v1.SessionService.Release:input_type -> millrace.v1.ReleaseRequest
+	21, // 35: millrace.v1.SessionService.RenewLeases:input_type -> millrace.v1.RenewLeasesRequest
+	25, // 36: millrace.v1.SegmentService.ChangeSegments:input_type -> millrace.v1.ChangeSegmentsRequest
+	27, // 37: millrace.v1.SegmentService.Commit:input_type -> millrace.v1.TreeCommitRequest
+	28, // 38: millrace.v1.SegmentService.Extents:input_type -> millrace.v1.ExtentsRequest
+	30, // 39: millrace.v1.SegmentService.StatFile:input_type -> millrace.v1.StatFileRequest
+	31, // 40: millrace.v1.SegmentService.StepDraft:input_type -> millrace.v1.StepDraftRequest
+	1,  // 41: millrace.v1.TreeService.Lookup:output_type -> millrace.v1.TreeLookupReply
+	3,  // 42: millrace.v1.TreeService.ReadDir:output_type -> millrace.v1.TreeReadDirReply
+	4,  // 43: millrace.v1.TreeService.InodeXattrs:output_type -> millrace.v1.TreeXattrsReply
+	5,  // 44: millrace.v1.TreeService.Change:output_type -> millrace.v1.TreeChangeReply
+	8,  // 45: millrace.v1.TreeService.FindNext:output_type -> millrace.v1.FindNextReply
+	10, // 46: millrace.v1.TreeService.Space:output_type -> millrace.v1.TreeSpaceReply
+	12, // 47: millrace.v1.TreeService.ListKept:output_type -> millrace.v1.ListKeptReply
+	15, // 48: millrace.v1.TreeService.DiscardKept:output_type -> millrace.v1.DiscardKeptReply
+	17, // 49: millrace.v1.SessionService.Acquire:output_type -> millrace.v1.AcquireReply
+	19, // 50: millrace.v1.SessionService.Renew:output_type -> millrace.v1.RenewReply
+	24, // 51: millrace.v1.SessionService.Release:output_type -> millrace.v1.ReleaseReply
+	22, // 52: millrace.v1.SessionService.RenewLeases:output_type -> millrace.v1.RenewLeasesReply
+	26, // 53: millrace.v1.SegmentService.ChangeSegments:output_type -> millrace.v1.ChangeSegmentsReply
+	5,  // 54: millrace.v1.SegmentService.Commit:output_type -> millrace.v1.TreeChangeReply
+	29, // 55: millrace.v1.SegmentService.Extents:output_type -> millrace.v1.ExtentsReply
+	1,  // 56: millrace.v1.SegmentService.StatFile:output_type -> millrace.v1.TreeLookupReply
+	32, // 57: millrace.v1.SegmentService.StepDraft:output_type -> millrace.v1.StepDraftReply
+	41, // [41:58] is the sub-list for method output_type
+	24, // [24:41] is the sub-list for method input_type
 	24, // [24:24] is the sub-list for extension type_name
 	24, // [24:24] is the sub-list for extension extendee
 	0,  // [0:24] is the sub-list for field type_name
@@ -2275,7 +2481,7 @@ func file_tree_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_tree_proto_rawDesc), len(file_tree_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   33,
+			NumMessages:   35,
 			NumExtensions: 0,
 			NumServices:   3,
 		},

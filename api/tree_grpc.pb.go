@@ -409,9 +409,10 @@ var TreeService_ServiceDesc = grpc.ServiceDesc{
 }
 
 const (
-	SessionService_Acquire_FullMethodName = "/millrace.v1.SessionService/Acquire"
-	SessionService_Renew_FullMethodName   = "/millrace.v1.SessionService/Renew"
-	SessionService_Release_FullMethodName = "/millrace.v1.SessionService/Release"
+	SessionService_Acquire_FullMethodName     = "/millrace.v1.SessionService/Acquire"
+	SessionService_Renew_FullMethodName       = "/millrace.v1.SessionService/Renew"
+	SessionService_Release_FullMethodName     = "/millrace.v1.SessionService/Release"
+	SessionService_RenewLeases_FullMethodName = "/millrace.v1.SessionService/RenewLeases"
 )
 
 // SessionServiceClient is the client API for SessionService service.
@@ -423,6 +424,9 @@ type SessionServiceClient interface {
 	Acquire(ctx context.Context, in *AcquireRequest, opts ...grpc.CallOption) (*AcquireReply, error)
 	Renew(ctx context.Context, in *RenewRequest, opts ...grpc.CallOption) (*RenewReply, error)
 	Release(ctx context.Context, in *ReleaseRequest, opts ...grpc.CallOption) (*ReleaseReply, error)
+	// RenewLeases renews all read leases of a mount, and waits a moment for recalls. It needs the feature
+	// directory-leases. After a failure the caller drops all its leases, and joins again.
+	RenewLeases(ctx context.Context, in *RenewLeasesRequest, opts ...grpc.CallOption) (*RenewLeasesReply, error)
 }
 
 type sessionServiceClient struct {
@@ -463,6 +467,16 @@ func (c *sessionServiceClient) Release(ctx context.Context, in *ReleaseRequest, 
 	return out, nil
 }
 
+func (c *sessionServiceClient) RenewLeases(ctx context.Context, in *RenewLeasesRequest, opts ...grpc.CallOption) (*RenewLeasesReply, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(RenewLeasesReply)
+	err := c.cc.Invoke(ctx, SessionService_RenewLeases_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // SessionServiceServer is the server API for SessionService service.
 // All implementations must embed UnimplementedSessionServiceServer
 // for forward compatibility.
@@ -472,6 +486,9 @@ type SessionServiceServer interface {
 	Acquire(context.Context, *AcquireRequest) (*AcquireReply, error)
 	Renew(context.Context, *RenewRequest) (*RenewReply, error)
 	Release(context.Context, *ReleaseRequest) (*ReleaseReply, error)
+	// RenewLeases renews all read leases of a mount, and waits a moment for recalls. It needs the feature
+	// directory-leases. After a failure the caller drops all its leases, and joins again.
+	RenewLeases(context.Context, *RenewLeasesRequest) (*RenewLeasesReply, error)
 	mustEmbedUnimplementedSessionServiceServer()
 }
 
@@ -490,6 +507,9 @@ func (UnimplementedSessionServiceServer) Renew(context.Context, *RenewRequest) (
 }
 func (UnimplementedSessionServiceServer) Release(context.Context, *ReleaseRequest) (*ReleaseReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method Release not implemented")
+}
+func (UnimplementedSessionServiceServer) RenewLeases(context.Context, *RenewLeasesRequest) (*RenewLeasesReply, error) {
+	return nil, status.Error(codes.Unimplemented, "method RenewLeases not implemented")
 }
 func (UnimplementedSessionServiceServer) mustEmbedUnimplementedSessionServiceServer() {}
 func (UnimplementedSessionServiceServer) testEmbeddedByValue()                        {}
@@ -566,6 +586,24 @@ func _SessionService_Release_Handler(srv interface{}, ctx context.Context, dec f
 	return interceptor(ctx, in, info, handler)
 }
 
+func _SessionService_RenewLeases_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(RenewLeasesRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(SessionServiceServer).RenewLeases(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: SessionService_RenewLeases_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(SessionServiceServer).RenewLeases(ctx, req.(*RenewLeasesRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // SessionService_ServiceDesc is the grpc.ServiceDesc for SessionService service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -584,6 +622,10 @@ var SessionService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "Release",
 			Handler:    _SessionService_Release_Handler,
+		},
+		{
+			MethodName: "RenewLeases",
+			Handler:    _SessionService_RenewLeases_Handler,
 		},
 	},
 	Streams:  []grpc.StreamDesc{},

@@ -344,7 +344,9 @@ type TreeOp struct {
 	Request     []byte     `protobuf:"bytes,6,opt,name=request,proto3" json:"request,omitempty"`                             // the idempotency key of a change without a stamp
 	Below       *TreeBelow `protobuf:"bytes,8,opt,name=below,proto3" json:"below,omitempty"`                                 // under write-back
 	Writer      uint64     `protobuf:"fixed64,28,opt,name=writer,proto3" json:"writer,omitempty"`                            // under write-back: a hash of the mount or principal that makes the change; 0 without rounds
-	Subscriber  string     `protobuf:"bytes,9,opt,name=subscriber,proto3" json:"subscriber,omitempty"`                       // as in StatRequest; it does not reach the log
+	// These do not reach the log.
+	Subscriber string `protobuf:"bytes,9,opt,name=subscriber,proto3" json:"subscriber,omitempty"` // as in StatRequest
+	Holder     uint64 `protobuf:"fixed64,33,opt,name=holder,proto3" json:"holder,omitempty"`      // of read leases, which makes the change and has dropped the answers that it concerns
 	// Types that are valid to be assigned to Change:
 	//
 	//	*TreeOp_Make
@@ -472,6 +474,13 @@ func (x *TreeOp) GetSubscriber() string {
 		return x.Subscriber
 	}
 	return ""
+}
+
+func (x *TreeOp) GetHolder() uint64 {
+	if x != nil {
+		return x.Holder
+	}
+	return 0
 }
 
 func (x *TreeOp) GetChange() isTreeOp_Change {
@@ -6039,7 +6048,7 @@ var File_treestate_proto protoreflect.FileDescriptor
 
 const file_treestate_proto_rawDesc = "" +
 	"\n" +
-	"\x0ftreestate.proto\x12\vmillrace.v1\x1a\fcommon.proto\"\xbf\v\n" +
+	"\x0ftreestate.proto\x12\vmillrace.v1\x1a\fcommon.proto\"\xd7\v\n" +
 	"\x06TreeOp\x12\x16\n" +
 	"\x06volume\x18\x01 \x01(\x04R\x06volume\x12(\n" +
 	"\x05stamp\x18\x02 \x01(\v2\x12.millrace.v1.StampR\x05stamp\x12\x14\n" +
@@ -6053,7 +6062,8 @@ const file_treestate_proto_rawDesc = "" +
 	"\x06writer\x18\x1c \x01(\x06R\x06writer\x12\x1e\n" +
 	"\n" +
 	"subscriber\x18\t \x01(\tR\n" +
-	"subscriber\x12+\n" +
+	"subscriber\x12\x16\n" +
+	"\x06holder\x18! \x01(\x06R\x06holder\x12+\n" +
 	"\x04make\x18\n" +
 	" \x01(\v2\x15.millrace.v1.TreeMakeH\x00R\x04make\x12+\n" +
 	"\x04link\x18\v \x01(\v2\x15.millrace.v1.TreeLinkH\x00R\x04link\x121\n" +

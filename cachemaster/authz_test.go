@@ -155,7 +155,7 @@ func TestEveryMethodAndRole(t *testing.T) {
 			"SetGrant ListGrants CreateToken RevokeToken ListTokens",
 		loaders:                      "Free Sync SubmitLoad PutList StartLoad RetryJob SetJob CancelJob RemoveSchedule",
 		readers:                      "Stat List Locate Usage Expire CachedAt Xattrs Forward RulesAt GetJob WatchJob JobFailures Copies ListLocks Flush ListPending ListSnapshots",
-		readers + " worker admin:/b": "Acquire Renew Release SetLock TestLock WaitSnapshot",
+		readers + " worker admin:/b": "Acquire Renew RenewLeases Release SetLock TestLock WaitSnapshot",
 
 		readers + " worker admin:/b client": "Status Watch ReportClient Leader ListMasters ListUFS ListJobs ListSchedules ListRules Follow GetPass Activity ListReaders GetProgress " +
 			"Lookup ReadDir InodeXattrs Change FindNext Space ListKept DiscardKept", // which are authorized by their inodes

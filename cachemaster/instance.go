@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"path/filepath"
+	"reflect"
 	"sync"
 
 	"millrace/cachemaster/fsm"
@@ -107,6 +108,7 @@ func (m *instance) prepareToLead() {
 	m.ns.Forget()
 	m.editor.TakeOver(mounts.WritablePaths(m.store.State()))
 	m.invalidations.TakeOver()
+	m.native.TakeOver()
 	m.announcements.BeginTerm(m.clock.Now())
 	m.members.BeganToLead()
 }
@@ -128,6 +130,9 @@ func (m *instance) stateChanged(old, next *fsm.State) {
 		m.ns.MountsChanged(next)
 		m.watch.SetMounts(mounts.Paths(next))
 		m.mountsChanged.Notify()
+	}
+	if old.MountsVersion != next.MountsVersion || !reflect.DeepEqual(old.Access, next.Access) {
+		m.dirLeases.Revoke()
 	}
 	if old.Notices.Last() != next.Notices.Last() {
 		m.posted.Notify()

@@ -16,6 +16,7 @@ import (
 	"millrace/cachemaster/internal/builds"
 	"millrace/cachemaster/internal/consensus"
 	"millrace/cachemaster/internal/copyjob"
+	"millrace/cachemaster/internal/dirlease"
 	"millrace/cachemaster/internal/dirtimes"
 	"millrace/cachemaster/internal/features"
 	"millrace/cachemaster/internal/group"
@@ -73,6 +74,7 @@ type parts struct {
 	dirTimes      *dirtimes.Times
 	editor        *edit.Editor
 	modes         *modes.Guard
+	dirLeases     *dirlease.Table
 	native        *native.Service
 	snapshots     *snapshots.Service
 	mounts        *mounts.Service
@@ -167,11 +169,12 @@ func (m *instance) wireServices() {
 	m.editor.OnTouch(m.dirTimes.Touch)
 	m.editor.OnNewDirs(m.invalidations.NewDirs)
 	m.modes = modes.New(modes.Deps{State: m.store.State, Trees: m.store.Trees, Namespace: m.ns, Editor: m.editor, Off: m.deps.Security.IgnoresModes()})
+	m.dirLeases = dirlease.New(m.clock, m.log)
 	m.native = native.New(native.Deps{
 		Raft: m.raft, Store: m.store, Members: m.members, Workers: m.workers, UseFeature: m.features.Use, CheckFeature: m.features.Check,
 		Stored: m.editor.Stored, Invalidations: m.invalidations, BackupKeep: cfg.BackupKeep.Std(), Clock: m.clock, Log: m.log,
 		Namespace: m.ns, Stores: m.stores, DirTime: m.dirTimes.ModTime, UseIfKnown: m.features.UseIfKnown, Modes: m.modes, Secure: m.deps.Security.On,
-		History: m.history, RepairBandwidth: int64(cfg.RepairBandwidth),
+		History: m.history, DirLeases: m.dirLeases, RepairBandwidth: int64(cfg.RepairBandwidth),
 		Uncover: func(ctx context.Context, mount fsm.Mount) error { return m.mounts.Uncover(ctx, mount) }, // which is made later
 	})
 	m.snapshots = snapshots.New(snapshots.Deps{
@@ -188,13 +191,19 @@ func (m *instance) wireServices() {
 		BlockSize: cfg.BlockSize, FreshnessTTL: cfg.FreshnessTTL.Std(), UFSTimeout: cfg.UFSTimeout.Std(), ProbeTimeout: cfg.ProbeTimeout,
 	}, mounts.Deps{
 		Raft: m.raft, Store: m.store, Features: m.features, FeatureOf: feature.OfOption, Stores: m.stores, Watch: m.watch,
-		Members: m.members, Workers: m.workers, Invalidate: m.invalidations.Rebound, Flush: m.native.FlushAll,
+		Members: m.members, Workers: m.workers, Invalidate: m.rebound, Flush: m.native.FlushAll,
 		MountsChanged: m.mountsChanged, Clock: m.clock, Log: m.log,
 	})
 	m.rules = &rules.Service{
 		Raft: m.raft, Answered: m.store.Answered, Features: m.features, Namespace: m.ns, Members: m.members, Workers: m.workers,
 		Posted: m.posted, Log: m.log,
 	}
+}
+
+// rebound returns when the mounts know of a change of the mount table at p.
+func (m *instance) rebound(ctx context.Context, p string) {
+	m.invalidations.Rebound(ctx, p)
+	_ = m.dirLeases.AwaitRevoked(ctx) // the caller has gone
 }
 
 // openMount is the ufs.MountOpener of the watch.
@@ -211,7 +220,7 @@ func (m *instance) serverDeps() rpc.Deps {
 		Raft: m.raft, Store: m.store, Namespace: m.ns, Editor: m.editor, Modes: m.modes, DirTimes: m.dirTimes,
 		Members: m.members, Workers: m.workers, Blocks: m.blocks, Builds: m.builds, Features: m.features, History: m.history, Counters: m.counters, Calls: m.calls,
 		Group: m.group, Integrity: m.integrity, Mounts: m.mounts, Rules: m.rules, Jobs: m.jobs, Invalidations: m.invalidations, Native: m.native, Snapshots: m.snapshots,
-		Access:         &authz.Service{Raft: m.raft, Features: m.features, Security: m.deps.Security, Now: m.clock.Now},
+		Access:         &authz.Service{Raft: m.raft, Features: m.features, Leases: m.dirLeases, Security: m.deps.Security, Now: m.clock.Now},
 		WholeFileLimit: int64(m.cfg.WholeFileLimit), Security: m.deps.Security, Now: m.clock.Now,
 	}
 }
@@ -219,6 +228,6 @@ func (m *instance) serverDeps() rpc.Deps {
 func (m *instance) metricSources() metrics.Sources {
 	return metrics.Sources{
 		State: m.store.State, Leading: m.raft.Leading, Members: m.members, Blocks: m.blocks, Namespace: m.ns, Watch: m.watch, Counters: m.counters, Calls: m.calls,
-		Native: m.native.Health, OldImage: m.history.Evidence, Damage: m.journal.Last, Dir: m.deps.DataDir, DiskFault: m.node.DiskFault,
+		Native: m.native.Health, Leases: m.dirLeases.Figures, OldImage: m.history.Evidence, Damage: m.journal.Last, Dir: m.deps.DataDir, DiskFault: m.node.DiskFault,
 	}
 }

@@ -80,7 +80,9 @@ func (c *Client) Stat(ctx context.Context, p string, o StatOptions) (*Entry, err
 		if reply.GetEntry() == nil {
 			return NotFound(validUntil(asked, reply.GetValidMs()))
 		}
-		e, err = entryOf(reply.GetEntry(), reply.GetValidMs(), asked)
+		if e, err = entryOf(reply.GetEntry(), reply.GetValidMs(), asked); err == nil {
+			e.CompleteUntil = validUntil(asked, reply.GetNamedMs())
+		}
 		return err
 	})
 	if err != nil {

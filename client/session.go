@@ -3,16 +3,18 @@ package client
 import (
 	"context"
 	"sync"
+	"time"
 
 	"google.golang.org/grpc"
 
 	"millrace/api"
+	"millrace/client/internal/dirlease"
 	"millrace/client/internal/leader"
 	"millrace/internal/session"
 	"millrace/internal/wait"
 )
 
-// A client has a session from when it changes a tree by inodes, locks a file, or has had a native
+// A client has a session from when it changes a tree by inodes, locks a file, uses leases, or has had a native
 // file open for a moment. Its renewals keep what it has open from being freed.
 
 // openInodes counts the open Files of inodes and of contents.
@@ -32,7 +34,10 @@ func newTrees(c *Client) *Trees {
 		c.crash.recordSession(reply.GetSession(), nil)
 		return reply.GetSession(), err
 	}
-	return &Trees{c: c, session: session.NewKeeper(call, acquire), rewriters: &rewriters{}, open: &openInodes{counts: make(map[uint64]int)}}
+	return &Trees{
+		c: c, session: session.NewKeeper(call, acquire), rewriters: &rewriters{}, open: &openInodes{counts: make(map[uint64]int)},
+		leases: dirlease.New[*Entry](time.Now), leasing: new(sync.Once),
+	}
 }
 
 // hold counts a File that is opened, or with -1 closed.

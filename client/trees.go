@@ -3,12 +3,14 @@ package client
 import (
 	"context"
 	"errors"
+	"sync"
 	"time"
 
 	"google.golang.org/grpc"
 
 	"millrace/api"
 	"millrace/api/wire"
+	"millrace/client/internal/dirlease"
 	"millrace/internal/attr"
 	"millrace/internal/errs"
 	"millrace/internal/session"
@@ -34,6 +36,8 @@ type Trees struct {
 	session   *session.Keeper
 	open      *openInodes
 	rewriters *rewriters
+	leases    *dirlease.Cache[*Entry]
+	leasing   *sync.Once
 	fence     uint64
 }
 
@@ -71,15 +75,23 @@ func (t *Trees) ask(ctx context.Context, op string, f func(context.Context, api.
 // Lookup returns what has a name; nil if nothing has. dir is the present path of its directory, or
 // empty if that was removed.
 func (t *Trees) Lookup(ctx context.Context, at Name) (e *Entry, dir string, err error) {
+	asked := time.Now()
+	if e, dir, ok := t.leases.Lookup(at.Dir, at.Name); ok && at.Name != "" {
+		return cached(e, asked), dir, nil
+	}
 	return t.lookup(ctx, &api.TreeLookupRequest{Inode: at.Dir, Name: []byte(at.Name)})
 }
 
 func (t *Trees) lookup(ctx context.Context, r *api.TreeLookupRequest) (e *Entry, dir string, err error) {
 	err = t.ask(ctx, "look up", func(ctx context.Context, trees api.TreeServiceClient) error {
-		asked := time.Now()
+		asked, request := time.Now(), t.leases.Ask()
+		r.Holder = request.Holder
 		reply, err := trees.Lookup(ctx, r)
 		if dir = string(reply.GetDir()); reply.GetEntry() != nil {
 			e, err = inodeEntryOf(reply.GetEntry(), asked)
+		}
+		if err == nil {
+			t.learn(request, r, reply, e)
 		}
 		return err
 	})
@@ -88,6 +100,10 @@ func (t *Trees) lookup(ctx context.Context, r *api.TreeLookupRequest) (e *Entry,
 
 // Stat describes an inode, with one of its paths.
 func (t *Trees) Stat(ctx context.Context, inode uint64) (*Entry, error) {
+	asked := time.Now()
+	if e, ok := t.leases.Stat(inode); ok {
+		return cached(e, asked), nil
+	}
 	return t.stat(ctx, &api.TreeLookupRequest{Inode: inode})
 }
 
@@ -123,13 +139,16 @@ type DirPage struct {
 // ReadDir returns the page of a directory that follows a cursor; the first one for "".
 func (t *Trees) ReadDir(ctx context.Context, inode uint64, cursor string) (page DirPage, err error) {
 	err = t.ask(ctx, "list", func(ctx context.Context, trees api.TreeServiceClient) error {
-		asked := time.Now()
-		reply, err := trees.ReadDir(ctx, &api.TreeReadDirRequest{Inode: inode, After: []byte(cursor)})
+		asked, request := time.Now(), t.leases.Ask()
+		reply, err := trees.ReadDir(ctx, &api.TreeReadDirRequest{Inode: inode, After: []byte(cursor), Holder: request.Holder})
 		page = DirPage{Cursor: string(reply.GetCursor())}
 		for i := 0; i < min(len(reply.GetEntries()), len(reply.GetNames())) && err == nil; i++ {
 			var e *Entry
 			e, err = inodeEntryOf(reply.GetEntries()[i], asked)
 			page.Names, page.Entries = append(page.Names, string(reply.GetNames()[i])), append(page.Entries, e)
+		}
+		if len(reply.GetLeased()) > 0 && err == nil {
+			t.leases.PutPage(request, inode, string(reply.GetLeased()), cursor, page.Cursor, page.Names)
 		}
 		return err
 	})
@@ -164,19 +183,25 @@ func (t *Trees) Space(ctx context.Context, mount uint64) (s Space, err error) {
 
 // change returns the entry of the inode that was changed; nil if the caller may not see it any more.
 func (t *Trees) change(ctx context.Context, op *api.TreeOp) (e *Entry, err error) {
-	var copying bool
-	err = t.session.Change(ctx, func(ctx context.Context, cc *grpc.ClientConn, stamp session.Stamp) (bool, error) {
-		op.Stamp, op.Fence = wire.FromStamp(stamp), t.fence
-		reply, err := api.NewTreeServiceClient(cc).Change(ctx, op)
-		if reply.GetNeverMade() {
+	var reply *api.TreeChangeReply
+	own, certain := t.beginChange(op), true
+	err = t.session.Change(ctx, func(ctx context.Context, cc *grpc.ClientConn, stamp session.Stamp) (_ bool, err error) {
+		op.Stamp, op.Fence, op.Holder = wire.FromStamp(stamp), t.fence, own.Holder
+		reply, err = api.NewTreeServiceClient(cc).Change(ctx, op)
+		if certain = certain && isAnswer(err); reply.GetNeverMade() {
 			return true, session.ErrNeverMade
 		}
-		if copying = reply.GetCopying(); reply.GetEntry() != nil {
+		if reply.GetEntry() != nil {
 			e, err = inodeEntryOf(reply.GetEntry(), time.Now())
 		}
 		return reply.GetExpired(), err
 	})
-	for copying && e != nil && err == nil {
+	if certain {
+		own.End(itemOf(e, reply.GetEntry()), namedAfter(op, e)...)
+	} else {
+		own.Fail()
+	}
+	for copying := reply.GetCopying(); copying && e != nil && err == nil; {
 		err = t.ask(ctx, "wait for the copy of a renamed object", func(ctx context.Context, trees api.TreeServiceClient) error {
 			reply, err := trees.Lookup(ctx, &api.TreeLookupRequest{Inode: e.Inode().Number, Secure: true})
 			copying = reply.GetCopying()

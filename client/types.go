@@ -52,7 +52,8 @@ type Entry struct {
 	// zero time is an answer that must not be kept at all.
 	ValidUntil time.Time `json:"-"`
 	// CompleteUntil is how long the list that brought the entry may be believed to
-	// lack no name. The zero time stands for ValidUntil.
+	// lack no name. The zero time stands for ValidUntil. Of a file in the tree of write-back, it is how
+	// long no change in the under-store is looked for.
 	CompleteUntil time.Time `json:"-"`
 	// Asked is when the question was sent: of two answers, the one that was asked
 	// for later counts.

@@ -122,7 +122,7 @@ func (w *Writer) commit(pieces []int64) error {
 	w.fence = 0
 	return w.run(step{
 		do: func() (err error) {
-			reply, err = d.commit(w.life, r, last.data)
+			reply, err = w.c.trees.commitInode(w.inode, r.GetCommit(), func() (*api.DraftReply, error) { return d.commit(w.life, r, last.data) })
 			d.mustCompare = erases && outage.Is(err)
 			return err
 		},

@@ -88,8 +88,9 @@ type listKey struct {
 // statAnswer is an under-store's answer about one path.
 type statAnswer struct {
 	info      ufs.Info
-	expires   time.Time // the zero time never comes
-	origin    origin    // of one from the cache that found something
+	expires   time.Time     // the zero time never comes
+	named     time.Duration // of a file in a tree; see File.Complete
+	origin    origin        // of one from the cache that found something
 	err       error
 	inferred  bool // that it is missing, from a listing
 	ofPart    bool // it comes from a listing that may lack children, and is given for the first time
@@ -194,7 +195,7 @@ type File struct {
 	// Valid says for how long the answer may be used.
 	Valid time.Duration
 	// Complete says for how long the Children that it came with may be taken for complete; 0 stands
-	// for Valid.
+	// for Valid. Of a single file in the tree of write-back, it says for how long its object need not be checked.
 	Complete time.Duration
 	// Incomplete says that it came with only some of the children; see Prefetch.
 	Incomplete bool
@@ -321,7 +322,7 @@ func (n *Namespace) statBy(ctx context.Context, providerOf func(fsm.Mount) provi
 		}
 		return File{}, errs.Wrap(&UFSError{Err: answer.err}, "stat", p)
 	}
-	return File{Path: p, Mount: m, Info: answer.info, Valid: n.valid(answer.expires)}, nil
+	return File{Path: p, Mount: m, Info: answer.info, Valid: n.valid(answer.expires), Complete: answer.named}, nil
 }
 
 // confirmTimeout bounds the lookup of StatConfirmed, which has an answer without it.

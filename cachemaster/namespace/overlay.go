@@ -103,7 +103,9 @@ func (o overlayProvider) lstat(ctx context.Context, index uint64, at Place, fres
 			return answer, err
 		case h.exists() && (away || !lacksVersion(&answer, err, h.Version)):
 			if cached {
-				return n.fromTree(m, &h), nil
+				held := n.fromTree(m, &h)
+				held.named = min(held.named, n.valid(answer.expires))
+				return held, nil
 			}
 			continue // its inode may have left the tree while the under-store was asked
 		}
@@ -133,7 +135,7 @@ func (n *Namespace) fromTree(m fsm.Mount, h *Held) statAnswer {
 	case ufs.Dir:
 		return statAnswer{info: h.Info, expires: expires}
 	case ufs.File:
-		return statAnswer{info: h.Info, expires: n.now()}
+		return statAnswer{info: h.Info, expires: n.now(), named: n.valid(expires)}
 	default:
 		return statAnswer{err: notThere(h.Path), expires: n.absence(expires)}
 	}

@@ -5,6 +5,7 @@ import (
 	"syscall"
 
 	"millrace/api"
+	"millrace/api/wire"
 	"millrace/internal/errs"
 	"millrace/ufs"
 )
@@ -18,17 +19,7 @@ var (
 )
 
 // Names returns the names that an operation is about.
-func Names(op *api.TreeOp) (names []*api.TreeName) {
-	for _, at := range []*api.TreeName{
-		op.GetMake().GetAt(), op.GetLink().GetAt(), op.GetUnlink().GetAt(), op.GetRename().GetFrom(), op.GetRename().GetTo(),
-		op.GetSetAttr().GetAt(), op.GetCommit().GetAt(),
-	} {
-		if at != nil {
-			names = append(names, at)
-		}
-	}
-	return names
-}
+func Names(op *api.TreeOp) (names []*api.TreeName) { return wire.NamesOf(op) }
 
 func (c *change) placeByPath(at *api.TreeName) (p place, _ error) {
 	dir, name := ufs.Split(string(at.GetPath()))

@@ -79,7 +79,7 @@ func (c *change) tidyInode(k *Key, n Inode, inUse bool) {
 		k.DueNs = 0
 		c.saveKey(k, n)
 		return
-	case n.GetPlain() && (n.IsDir() || n.GetLinks() == 1) && c.now >= k.GetSettledNs()+int64(keepInode):
+	case n.GetPlain() && (n.IsDir() || n.GetLinks() == 1) && k.MayLeave(c.now):
 		c.drop(k, n)
 		return
 	case n.GetLinks() > 1:
@@ -87,6 +87,9 @@ func (c *change) tidyInode(k *Key, n Inode, inUse bool) {
 	}
 	c.setTimer(k, n)
 }
+
+// MayLeave reports whether the inode of k has been unchanged for long enough to leave the tree.
+func (k *Key) MayLeave(nowNs int64) bool { return nowNs >= k.GetSettledNs()+int64(keepInode) }
 
 // drop takes a name out of the tree, so that the under-store shows what it has there. n has no children.
 func (c *change) drop(k *Key, n Inode) {

@@ -38,6 +38,15 @@ func (t *Tx) Children(dir uint64, from string) iter.Seq2[string, Inode] {
 	}
 }
 
+// ChildNames returns up to limit names of a directory.
+func (t *Tx) ChildNames(dir uint64, limit int) []string {
+	names := t.rests(key(entries, dir), limit)
+	for i := range names {
+		names[i] = strings.TrimSuffix(names[i], "/")
+	}
+	return names
+}
+
 // Path returns the path of a name in a directory, below the root of its volume.
 func (t *Tx) Path(dir uint64, name string) string {
 	names := []string{name}

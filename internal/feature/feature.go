@@ -93,6 +93,8 @@ const (
 	Epochs = "epochs"
 	// Checksums has each record of the masters' state end with a checksum.
 	Checksums = "checksums"
+	// Leases has mounts cache the directories of trees under read leases, for which a new leader waits.
+	Leases = "directory-leases"
 )
 
 // Feature is something that all members of some kinds must know before it is
@@ -149,6 +151,7 @@ func All() []Feature {
 		{Name: Savepoints, Does: "lets open files outlive their workers", Workers: true},
 		{Name: Epochs, Does: "recognizes masters that start from an old image", Workers: true},
 		{Name: Checksums, Does: "checks each record of the masters' state when it is read"},
+		{Name: Leases, Does: "lets mounts open cached files without asking the leader"},
 	}
 }
 

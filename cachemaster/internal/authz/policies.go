@@ -192,9 +192,10 @@ func treePolicies() map[string]policy {
 		api.FsckService_Fsck_FullMethodName:   {needs: administers, audited: true},
 		api.FsckService_Encode_FullMethodName: {needs: administers, audited: true},
 
-		api.SessionService_Acquire_FullMethodName: {needs: usesTrees},
-		api.SessionService_Renew_FullMethodName:   {needs: usesTrees},
-		api.SessionService_Release_FullMethodName: {needs: usesTrees},
+		api.SessionService_Acquire_FullMethodName:     {needs: usesTrees},
+		api.SessionService_Renew_FullMethodName:       {needs: usesTrees},
+		api.SessionService_Release_FullMethodName:     {needs: usesTrees},
+		api.SessionService_RenewLeases_FullMethodName: {needs: usesTrees},
 
 		api.NamespaceService_AuthorizeTicket_FullMethodName: workers,
 		api.WriteService_AuthorizeDraft_FullMethodName:      workers,

@@ -30,6 +30,10 @@ type Service struct {
 	Features interface {
 		Use(ctx context.Context, names ...string) error
 	}
+	// Leases are revoked by each change of access; see dirlease.Table.
+	Leases interface {
+		AwaitRevoked(ctx context.Context) error
+	}
 	Security security.Transport
 	Now      func() time.Time
 }
@@ -137,8 +141,10 @@ func (s *Service) change(ctx context.Context, c fsm.Command) error {
 	if err := s.Features.Use(ctx, feature.Access); err != nil {
 		return err
 	}
-	_, err := s.Raft.Apply(ctx, c)
-	return err
+	if _, err := s.Raft.Apply(ctx, c); err != nil {
+		return err
+	}
+	return s.Leases.AwaitRevoked(ctx)
 }
 
 // SetGrant implements api.AccessServiceServer.

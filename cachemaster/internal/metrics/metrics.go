@@ -17,6 +17,7 @@ import (
 	"millrace/cachemaster/blockmap"
 	"millrace/cachemaster/fsm"
 	"millrace/cachemaster/internal/damage"
+	"millrace/cachemaster/internal/dirlease"
 	"millrace/cachemaster/internal/members"
 	"millrace/cachemaster/namespace"
 	"millrace/internal/errs"
@@ -71,7 +72,8 @@ type Sources struct {
 	Counters  *UFSCounters
 	Calls     Calls
 	Native    func() *api.NativeHealth // nil unless this master leads and has native under-stores
-	OldImage  func() string            // see history.Guard.Evidence
+	Leases    func() dirlease.Figures
+	OldImage  func() string // see history.Guard.Evidence
 	Damage    func() damage.Report
 	Dir       string // the data directory
 	DiskFault func() (text string, severity uint32)
@@ -135,6 +137,10 @@ func (c *collector) collect(ch chan<- prometheus.Metric) {
 	hot, _ := c.Members.HotBlocks()
 	gauge(float64(len(hot)), "hot_blocks", "Blocks that more workers than their owner serve.")
 	gauge(float64(c.Blocks.Len()), "block_locations", "Locations in the block map.")
+	leases := c.Leases()
+	gauge(float64(leases.Leases), "directory_leases", "Read leases that mounts hold on directories.")
+	counter(leases.Recalls, "lease_recalls_total", "Read leases that were recalled for a change.")
+	counter(leases.Timeouts, "lease_timeouts_total", "Mounts for whose leases a change has waited until they expired.")
 	names := c.Namespace.Figures()
 	gauge(float64(names.Entries), "metadata_cache_entries", "Stats and listings in the metadata cache.")
 	gauge(float64(names.Bytes), "metadata_cache_bytes", "Memory that the metadata cache takes.")

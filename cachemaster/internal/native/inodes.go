@@ -9,11 +9,15 @@ import (
 	"millrace/api"
 	"millrace/cachemaster/fsm"
 	"millrace/cachemaster/internal/authz"
+	"millrace/cachemaster/internal/convert"
 	"millrace/cachemaster/tree"
 	"millrace/internal/access"
 	"millrace/internal/errs"
 	"millrace/ufs"
 )
+
+// smallDir is up to how many names a directory has whose names come with the answer that another one is missing.
+const smallDir = 64
 
 // found is an inode that a caller sees, with a path below its mount.
 type found struct {
@@ -51,27 +55,20 @@ func (s *Server) Lookup(ctx context.Context, r *api.TreeLookupRequest) (*api.Tre
 		}
 	}
 	var f found
+	var lease uint64
 	copying, err := s.beforeLookup(ctx, r)
 	if err != nil {
 		return nil, err
 	}
 	reply := &api.TreeLookupReply{Copying: copying}
 	err = s.read(ctx, func(t *tree.Tx) (err error) {
-		name := string(r.GetName())
-		if f, err = s.find(ctx, t, r.GetInode()); err != nil || name == "" {
-			return err
+		if f, err = s.find(ctx, t, r.GetInode()); err == nil && len(r.GetName()) > 0 {
+			f, err = s.findIn(ctx, t, f, r, reply)
 		}
-		if strings.Contains(name, "/") {
-			return errs.Errorf(errs.Invalid, "%.300q is no name of a file", name)
+		if err == nil {
+			lease = s.grant(ctx, t, r.GetHolder(), f)
 		}
-		if f.GetLinks() > 0 {
-			reply.Dir = []byte(absolute(f.mount, shortened(f.mount, f.Inode, f.path)))
-		}
-		f.Inode, f.path = t.Lookup(f.ID, name), ufs.Join(f.path, name)
-		if !authz.CallerOf(ctx).Rights.Sees(absolute(f.mount, f.path), f.IsDir()) {
-			f.Inode = tree.Inode{}
-		}
-		return nil
+		return err
 	})
 	if err == nil && f.Exists() {
 		s.use.note(f.mount, f.Inode, s.Clock.Now())
@@ -80,8 +77,34 @@ func (s *Server) Lookup(ctx context.Context, r *api.TreeLookupRequest) (*api.Tre
 			f.path = strconv.FormatUint(f.ID, 10)
 		}
 		reply.Entry, err = s.entry(ctx, f.mount, f.Inode, f.path, !hidden)
+		setLease(reply.GetEntry(), lease)
+	}
+	if reply.GetComplete() && s.Modes.For(ctx).Inode(ctx, r.GetInode(), access.MayRead) != nil {
+		reply.Complete, reply.Names = false, nil
 	}
 	return reply, err
+}
+
+// findIn returns what the caller sees at the name of a request, and tells the reply about the directory.
+func (s *Server) findIn(ctx context.Context, t *tree.Tx, dir found, r *api.TreeLookupRequest, reply *api.TreeLookupReply) (found, error) {
+	name, rights := string(r.GetName()), authz.CallerOf(ctx).Rights
+	if strings.Contains(name, "/") {
+		return found{}, errs.Errorf(errs.Invalid, "%.300q is no name of a file", name)
+	}
+	if dir.GetLinks() > 0 {
+		reply.Dir = []byte(absolute(dir.mount, shortened(dir.mount, dir.Inode, dir.path)))
+	}
+	f := found{t.Lookup(dir.ID, name), dir.mount, ufs.Join(dir.path, name)}
+	if !rights.Sees(absolute(f.mount, f.path), f.IsDir()) {
+		f.Inode = tree.Inode{}
+	}
+	if reply.Leased = dir.IsDir() && s.grant(ctx, t, r.GetHolder(), dir) != 0; reply.GetLeased() && !f.Exists() {
+		names := t.ChildNames(dir.ID, smallDir+1)
+		if reply.Complete = len(names) <= smallDir && rights.May(access.Read, absolute(dir.mount, dir.path)); reply.GetComplete() {
+			reply.Names = convert.Paths[[]byte](names)
+		}
+	}
+	return f, nil
 }
 
 // ReadDir implements api.TreeServiceServer.
@@ -90,7 +113,6 @@ func (s *Server) ReadDir(ctx context.Context, r *api.TreeReadDirRequest) (*api.T
 	if err := s.mayUse(ctx, r.GetInode(), access.MayRead|access.MaySearch); err != nil {
 		return nil, err
 	}
-	ctx = access.WithAccount(ctx, nil) // the entries have no tickets, and no ETags
 	var dir found
 	var children []tree.Inode
 	var keys []string
@@ -98,6 +120,9 @@ func (s *Server) ReadDir(ctx context.Context, r *api.TreeReadDirRequest) (*api.T
 	err := s.read(ctx, func(t *tree.Tx) (err error) {
 		if dir, err = s.find(ctx, t, r.GetInode()); err != nil {
 			return err
+		}
+		if dir.IsDir() && s.grant(ctx, t, r.GetHolder(), dir) != 0 {
+			reply.Leased = []byte(absolute(dir.mount, dir.path))
 		}
 		for key, n := range t.Children(dir.ID, string(r.GetAfter())+"\x00") {
 			if len(keys) == pageSize {
@@ -109,6 +134,7 @@ func (s *Server) ReadDir(ctx context.Context, r *api.TreeReadDirRequest) (*api.T
 		}
 		return nil
 	})
+	ctx = access.WithAccount(ctx, nil) // the entries have no tickets, and no ETags
 	rights := authz.CallerOf(ctx).Rights
 	for i := 0; i < len(keys) && err == nil; i++ {
 		name := strings.TrimSuffix(keys[i], "/")
@@ -177,23 +203,27 @@ func (s *Server) Change(ctx context.Context, asked *api.TreeOp) (*api.TreeChange
 	if err != nil {
 		return nil, err
 	}
-	reply, err := s.changeReply(ctx, c.mount, result, c.rights)
+	reply, err := s.changeReply(ctx, op, c, result)
 	if err == nil {
 		reply.Copying, err = s.secure(ctx, c.mount, op, result)
 	}
 	return reply, err
 }
 
-func (s *Server) changeReply(ctx context.Context, m fsm.Mount, result *api.TreeResult, rights access.Rights) (*api.TreeChangeReply, error) {
+func (s *Server) changeReply(ctx context.Context, op *api.TreeOp, c *check, result *api.TreeResult) (*api.TreeChangeReply, error) {
 	if result.GetExpired() {
 		return &api.TreeChangeReply{Expired: true, NeverMade: result.GetNeverMade()}, nil
 	}
 	var p string
+	var lease uint64
+	m := c.mount
 	s.use.note(m, inodeOf(result), s.Clock.Now())
 	err := s.Store.Trees(func(t *tree.Tx) error {
 		var hidden error
-		if p, hidden = pathFor(t, m, inodeOf(result), rights, access.Read); hidden != nil {
+		if p, hidden = pathFor(t, m, inodeOf(result), c.rights, access.Read); hidden != nil {
 			p = "" // it was moved meanwhile, or only others see its remaining names
+		} else if op.GetHolder() != 0 && isCurrent(t, inodeOf(result)) {
+			lease = s.grant(ctx, t, op.GetHolder(), found{inodeOf(result), m, p})
 		}
 		return nil
 	})
@@ -205,6 +235,7 @@ func (s *Server) changeReply(ctx context.Context, m fsm.Mount, result *api.TreeR
 		return &api.TreeChangeReply{}, nil
 	} else if err == nil {
 		e.Attr.Inode.Prior = result.GetPrior()
+		setLease(e, lease)
 	}
 	return &api.TreeChangeReply{Entry: e}, err
 }

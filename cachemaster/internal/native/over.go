@@ -101,7 +101,9 @@ func (s *Service) look(ctx context.Context, o *over, asked []string) (implied []
 		}
 		if err = s.checkPlace(o, asked[i]); err == nil {
 			p, err = v.name(ctx, p, o.imply && i == len(asked)-1)
-			at.Path = []byte(p)
+			if string(at.GetPath()) != p { // the holder has dropped the answers about another name
+				at.Path, op.Holder = []byte(p), 0
+			}
 		}
 	}
 	if err != nil || answered {

@@ -42,7 +42,7 @@ func (s *Server) commitOver(ctx context.Context, r *api.TreeCommitRequest, op *a
 		s.Namespace.Recheck(ctx, o.paths[0]) // if the object has gone, the next commit must know
 		return s.askForCopyUp(m, result)
 	case !byName || result.GetExpired():
-		return s.changeReply(ctx, m, result, c.rights)
+		return s.changeReply(ctx, op, c, result)
 	}
 	s.Stored(o.paths[0])
 	e, err := s.Entry(ctx, &namespace.File{Path: o.paths[0], Mount: m, Info: infoOf(inodeOf(result), string(commit.GetAt().GetPath()))}, true)

@@ -27,12 +27,14 @@ const (
 // This master leads.
 func (s *Service) Run(ctx context.Context) {
 	defer s.leases.forget()
+	defer s.DirLeases.Reset(false)
 	defer s.use.setCensus(nil)
 	var past ticks
 	for failing := false; await.Sleep(ctx, s.Clock, session.RenewEvery) == nil; {
 		if !s.hasSessions() {
 			continue
 		}
+		s.DirLeases.Sweep()
 		err := s.tick(ctx, &past)
 		if err != nil && !failing && ctx.Err() == nil {
 			s.Log.WarnContext(ctx, "removed native files are not freed; retrying", "error", err)
@@ -146,7 +148,7 @@ func (s *Service) purge(ctx context.Context, c census) error {
 			due = len(op.GetRemovals()) > 0 || t.HasOldRequests(now) || len(t.DueKept(now)) > 0 || t.RetainsFor(op.GetBackupsBeforeNs())
 			return nil
 		})
-		if err != nil || !due {
+		if err != nil || !due && !s.DirLeases.Stalled() {
 			return err
 		}
 		if _, err := s.apply(ctx, fsm.Mount{}, &api.TreeOp{Change: &api.TreeOp_Purge{Purge: op}}); err != nil {

@@ -23,6 +23,7 @@ import (
 	"millrace/cachemaster/fsm"
 	"millrace/cachemaster/internal/authz"
 	"millrace/cachemaster/internal/await"
+	"millrace/cachemaster/internal/dirlease"
 	"millrace/cachemaster/internal/invalidation"
 	"millrace/cachemaster/internal/members"
 	"millrace/cachemaster/namespace"
@@ -253,6 +254,7 @@ func (r *rig) elect(earlier *leader) {
 		s := New(Deps{
 			Raft: l, Store: r, Members: members.NewTable(members.Config{}, time.Now, r.store.State, blockmap.New(time.Now)),
 			Stored: func(string) {}, Invalidations: noHolders{}, History: &r.history, Clock: await.SystemClock{}, Log: log,
+			DirLeases: dirlease.New(await.SystemClock{}, log),
 			Namespace: namespace.New(namespace.DefaultConfig(), time.Now, r.store.State, stores), Stores: stores,
 			DirTime:    func(f *namespace.File) (time.Time, error) { return f.Info.MTime, nil },
 			UseIfKnown: func(context.Context, string) error { return r.noRounds },

@@ -114,7 +114,7 @@ func (s *Server) commitChecked(ctx context.Context, op *api.TreeOp, c *check, by
 		return s.askForCopyUp(c.mount, result)
 	}
 	if s.announce(c.mount, inodeOf(result), c.paths...); !byName || result.GetExpired() {
-		return s.changeReply(ctx, c.mount, result, c.rights)
+		return s.changeReply(ctx, op, c, result)
 	}
 	s.Stored(c.paths[0])
 	below, _ := nspath.Rel(c.paths[0], string(c.mount.Path))

@@ -11,6 +11,7 @@ import (
 	"millrace/api"
 	"millrace/cachemaster/fsm"
 	"millrace/cachemaster/internal/await"
+	"millrace/cachemaster/internal/dirlease"
 	"millrace/cachemaster/internal/invalidation"
 	"millrace/cachemaster/internal/members"
 	"millrace/cachemaster/internal/modes"
@@ -58,6 +59,8 @@ type Deps struct {
 	Workers *members.Pool
 	Modes   *modes.Guard
 	History History
+	// DirLeases has the read leases of mounts.
+	DirLeases *dirlease.Table
 	// UseFeature and CheckFeature are features.Gate.Use and Check.
 	UseFeature, CheckFeature func(ctx context.Context, names ...string) error
 	// UseIfKnown is features.Gate.UseIfKnown.
@@ -174,7 +177,7 @@ func (s *Service) apply(ctx context.Context, m fsm.Mount, op *api.TreeOp) (*api.
 	}
 	quota, _ := ufs.ParseQuota(m.Options) // it was checked when it was set
 	op.Volume, op.TimeNs, op.QuotaBytes, op.QuotaInodes = m.ID, s.Clock.Now().UnixNano(), quota.Bytes, quota.Inodes
-	result, err := s.Raft.ApplyTree(ctx, op)
+	result, err := s.propose(ctx, op)
 	if err != nil {
 		return nil, err
 	}
@@ -184,7 +187,7 @@ func (s *Service) apply(ctx context.Context, m fsm.Mount, op *api.TreeOp) (*api.
 // ownPart returns the part of a caller's operation that is the caller's to say.
 func ownPart(op *api.TreeOp) (*api.TreeOp, error) {
 	own := &api.TreeOp{}
-	b, err := proto.Marshal(&api.TreeOp{Volume: op.GetVolume(), Stamp: op.GetStamp(), Fence: op.GetFence(), Change: op.GetChange()})
+	b, err := proto.Marshal(&api.TreeOp{Volume: op.GetVolume(), Stamp: op.GetStamp(), Fence: op.GetFence(), Holder: op.GetHolder(), Change: op.GetChange()})
 	if err == nil {
 		err = proto.UnmarshalOptions{DiscardUnknown: true}.Unmarshal(b, own)
 	}

@@ -60,6 +60,13 @@ func (l *leases) renew(t *tree.Tx, id uint64, open []uint64) {
 	one.missed, one.open, one.knows, one.renewedAt = 0, open, one.renewedAt, t.Counter()
 }
 
+// isCurrent reports whether a session is far from its expiry.
+func (l *leases) isCurrent(id uint64) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.all[id] == nil || l.all[id].missed < leaseTicks/2
+}
+
 func (l *leases) count() int {
 	l.mu.Lock()
 	defer l.mu.Unlock()

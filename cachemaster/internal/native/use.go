@@ -37,15 +37,21 @@ func (u *use) setCensus(c *census) {
 
 // note enters that somebody may be about to open a file.
 func (u *use) note(m fsm.Mount, n tree.Inode, now time.Time) {
-	if m.Back == nil {
-		return
+	if m.Back != nil {
+		u.noteAll(now, n.ID)
 	}
+}
+
+// noteAll is note for inodes under write-back.
+func (u *use) noteAll(now time.Time, inodes ...uint64) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	if u.lookedUp == nil {
 		u.lookedUp, _ = simplelru.NewLRU[uint64, time.Time](maxLookedUp, nil) // fails for a size below one only
 	}
-	u.lookedUp.Add(n.ID, now)
+	for _, id := range inodes {
+		u.lookedUp.Add(id, now)
+	}
 }
 
 func (u *use) noteDrafts(volumes []uint64, now time.Time) {

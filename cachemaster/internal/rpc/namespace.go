@@ -69,7 +69,7 @@ func (s *namespaceService) Stat(ctx context.Context, r *api.StatRequest) (*api.S
 			return nil, err
 		}
 	}
-	reply := &api.StatReply{Entry: e, ValidMs: f.Valid.Milliseconds(), AppliedIndex: index}
+	reply := &api.StatReply{Entry: e, ValidMs: f.Valid.Milliseconds(), NamedMs: f.Complete.Milliseconds(), AppliedIndex: index}
 	if r.GetWithParts() && e.GetAttr().GetInode().GetEtag() != "" {
 		reply.Parts, err = s.Native.Parts(&f)
 	}

@@ -268,7 +268,7 @@ func (d *draft) propose(ctx context.Context, r Request) (*api.TreeChangeReply, e
 		var asked bool
 		reply, err := d.s.commitBatch(ctx, d.batch, func() (*api.TreeCommitRequest, error) {
 			c, err := d.describe(r)
-			op := &api.TreeOp{Volume: d.volume, Fence: r.GetCommit().GetFence(), Change: &api.TreeOp_Commit{Commit: c}}
+			op := &api.TreeOp{Volume: d.volume, Fence: r.GetCommit().GetFence(), Holder: r.GetCommit().GetHolder(), Change: &api.TreeOp_Commit{Commit: c}}
 			asked = true
 			return &api.TreeCommitRequest{Op: op, Path: r.GetPath(), Rights: wire.FromRights(r.Rights), Subscriber: r.GetCommit().GetSubscriber()}, err
 		})

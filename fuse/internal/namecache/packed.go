@@ -17,6 +17,7 @@ type packed struct {
 	tag              string
 	fileID           block.FileID
 	asked, until     packtime.Moment
+	complete         packtime.Moment
 	size             int64
 	mtime            packtime.Stamp
 	blockSize        int64
@@ -55,7 +56,7 @@ func (c *Cache) pack(p string, a *Answer) packed {
 	}
 	x.path, x.tag, x.fileID, x.size, x.blockSize, x.mountID = e.Path, e.Tag, e.FileID, e.Size, e.BlockSize, e.MountID
 	x.spread, x.attr, x.writable, x.strict, x.writeBack = e.Spread, e.Attr, e.Writable, e.StrictAttr, e.WriteBack
-	x.mtime = packtime.StampOf(e.MTime)
+	x.mtime, x.complete = packtime.StampOf(e.MTime), c.epoch.Moment(e.CompleteUntil)
 	if t := e.Ticket; t != nil {
 		x.packTicket(t)
 	}
@@ -119,7 +120,7 @@ func (c *Cache) entry(x *packed) client.Entry {
 	return client.Entry{
 		Path: x.path, Dir: x.kind == packedDir, Size: x.size, MTime: x.mtime.Time(), Tag: x.tag, FileID: x.fileID,
 		BlockSize: x.blockSize, MountID: x.mountID, Ticket: x.ticket, Spread: x.spread, ValidUntil: c.epoch.Time(x.until),
-		Attr: x.attr, Writable: x.writable, StrictAttr: x.strict, WriteBack: x.writeBack,
+		Attr: x.attr, Writable: x.writable, StrictAttr: x.strict, WriteBack: x.writeBack, CompleteUntil: c.epoch.Time(x.complete),
 	}
 }
 

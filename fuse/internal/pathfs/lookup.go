@@ -67,11 +67,15 @@ func (f *FS) lookupStored(cancel <-chan struct{}, header *gofuse.InHeader, paren
 			return f.nothing(out, path, header.Pid, now, until.Sub(now))
 		}
 	}
-	if !namecache.IsTreeFile(a.Entry) { // for which no listing answers
-		f.Entries.CountMiss(parent.path(), now)
-	}
 	ctx := f.Req.Context(cancel, header.Pid)
 	defer ctx.End()
+	if !namecache.IsTreeFile(a.Entry) { // for which no listing answers
+		f.Entries.CountMiss(parent.path(), now)
+	} else if now.Before(a.Entry.CompleteUntil) && !f.Entries.Overtaken(path, &a) {
+		if status := f.trees.ReplyKnown(ctx, out, a.Entry, header.Pid); status != kernel.Retry {
+			return status
+		}
+	}
 	e, err := f.Entries.Confirm(ctx, path, now, a.Entry)
 	if err != nil {
 		return f.lookupFailed(path, header.Pid, now, a.Entry, err, out)

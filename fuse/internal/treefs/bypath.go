@@ -1,14 +1,17 @@
 package treefs
 
 import (
+	"context"
 	"path"
 	"time"
 
 	gofuse "github.com/hanwen/go-fuse/v2/fuse"
 
 	"millrace/client"
+	"millrace/fuse/internal/kernel"
 	"millrace/fuse/internal/opendir"
 	"millrace/fuse/internal/openfile"
+	"millrace/internal/errs"
 )
 
 // What package pathfs needs where its directories have entries of a tree.
@@ -47,6 +50,22 @@ func (t *FS) ReplyFile(out *gofuse.EntryOut, e *client.Entry, asked time.Time, p
 		out.SetEntryTimeout(0)
 		out.SetAttrTimeout(0)
 	}
+}
+
+// ReplyKnown answers a lookup by path with the file that an earlier one has found, which under a lease needs no
+// call. It is kernel.Retry if the caller has to ask by path after all. t may be nil.
+func (t *FS) ReplyKnown(ctx context.Context, out *gofuse.EntryOut, earlier *client.Entry, pid uint32) gofuse.Status {
+	if t == nil || earlier.IsLink() || earlier.Inode().Links != 1 {
+		return kernel.Retry
+	}
+	e, err := t.Leader.Stat(ctx, earlier.Inode().Number)
+	switch kind := errs.KindOf(err); {
+	case kind == errs.Stale, kind == errs.Permission, err == nil && (e.Path != earlier.Path || e.Inode().Links != 1):
+		return kernel.Retry
+	case err == nil:
+		t.ReplyFile(out, e, e.Asked, pid)
+	}
+	return t.Faults.Status("lookup", earlier.Path, err)
 }
 
 // ReplyListed gives an entry of a listing by path its node, if it is a file of a tree and as recent

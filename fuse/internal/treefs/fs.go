@@ -64,6 +64,7 @@ func New(s *shared.State, trees *client.Trees, root *client.Entry) *FS {
 	t := &FS{State: s, Leader: trees, nodes: newTable(root, s.Ledger), wake: make(chan struct{}, 1)}
 	t.writing, t.stopWriting = context.WithCancel(context.WithoutCancel(s.Req.Life))
 	t.changed.Store(new(time.Time))
+	trees.UseLeases()
 	if t.nodes.root != nil {
 		t.showPermissions(t.nodes.root, root)
 	}
