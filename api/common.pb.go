@@ -99,6 +99,7 @@ type Entry struct {
 	// The inode of the directory under whose lease the holder that has asked may cache the entry: its own, or that
 	// which has the file.
 	Lease         uint64 `protobuf:"varint,97,opt,name=lease,proto3" json:"lease,omitempty"`
+	Holder        uint64 `protobuf:"fixed64,98,opt,name=holder,proto3" json:"holder,omitempty"` // that one; a worker may repeat an answer to a later holder
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -269,6 +270,13 @@ func (x *Entry) GetRestricted() bool {
 func (x *Entry) GetLease() uint64 {
 	if x != nil {
 		return x.Lease
+	}
+	return 0
+}
+
+func (x *Entry) GetHolder() uint64 {
+	if x != nil {
+		return x.Holder
 	}
 	return 0
 }
@@ -2247,7 +2255,7 @@ var File_common_proto protoreflect.FileDescriptor
 
 const file_common_proto_rawDesc = "" +
 	"\n" +
-	"\fcommon.proto\x12\vmillrace.v1\"\xc2\x04\n" +
+	"\fcommon.proto\x12\vmillrace.v1\"\xda\x04\n" +
 	"\x05Entry\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\fR\x04path\x12)\n" +
 	"\x04type\x18\x02 \x01(\x0e2\x15.millrace.v1.FileTypeR\x04type\x12\x12\n" +
@@ -2275,7 +2283,8 @@ const file_common_proto_rawDesc = "" +
 	"\n" +
 	"restricted\x18` \x01(\bR\n" +
 	"restricted\x12\x14\n" +
-	"\x05lease\x18a \x01(\x04R\x05lease\"\xc7\x02\n" +
+	"\x05lease\x18a \x01(\x04R\x05lease\x12\x16\n" +
+	"\x06holder\x18b \x01(\x06R\x06holder\"\xc7\x02\n" +
 	"\bUFSMount\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
 	"\x04path\x18\x02 \x01(\fR\x04path\x12\x10\n" +

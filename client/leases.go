@@ -23,7 +23,7 @@ const (
 	// leaveTimeout bounds the call by which changes need not wait for that.
 	leaveTimeout = 250 * time.Millisecond
 	// joinPause follows a refusal, as by a cluster with older masters.
-	joinPause = 2 * time.Second
+	joinPause = time.Second
 )
 
 // UseLeases has Lookup and Stat answer from a cache, which the leader keeps current: their answers are the same,
@@ -50,7 +50,9 @@ func itemOf(e *Entry, m *api.Entry) dirlease.Item[*Entry] {
 	if e == nil || e.Inode() == nil || m.GetLease() == 0 {
 		return dirlease.Item[*Entry]{}
 	}
-	return dirlease.Item[*Entry]{Value: cached(e, time.Time{}), Inode: e.Inode().Number, Path: e.Path, Lease: m.GetLease(), Reported: e.WriteBack}
+	return dirlease.Item[*Entry]{
+		Value: cached(e, time.Time{}), Inode: e.Inode().Number, Path: e.Path, Lease: m.GetLease(), Holder: m.GetHolder(), Reported: e.WriteBack,
+	}
 }
 
 // learn enters the answer to a lookup. e is nil if nothing was found.

@@ -18,8 +18,9 @@ type Effects struct {
 	// Files are inodes that may change, and Parents the directories of those that are leasable now.
 	Files   []uint64
 	Parents []string
-	// Trees may be moved or removed with all that is below them. Closed may get another mode, owner or ACL.
-	Trees, Closed []string
+	// Trees may be moved or removed with all that is below them, and Removed only if they are empty. Closed may get
+	// another mode, owner or ACL.
+	Trees, Removed, Closed []string
 }
 
 // Leasable reports whether answers about the inode at a path may be cached under the lease of one directory: its
@@ -43,7 +44,7 @@ func (t *Tx) Effects(op *api.TreeOp) Effects {
 	}
 	e.inode(wire.InodeOf(op))
 	if l := op.GetLock(); wire.ToRanges(l.GetRanges()).HasExclusive() {
-		e.inode(l.GetInode())
+		e.inode(t.Held(Lock{op.GetStamp().GetSession(), l}).GetInode())
 	}
 	for _, step := range op.GetKeySteps().GetSteps() {
 		e.keyStep(step)
@@ -51,8 +52,9 @@ func (t *Tx) Effects(op *api.TreeOp) Effects {
 	if step := op.GetSnapshot(); step.GetPublish() != nil {
 		e.name(t.Job(step.GetId()).GetAt())
 	} else if step.GetRemove() {
-		root, _ := t.Inode(t.Snapshot(step.GetId()).GetRoot())
-		e.tree(t.pathOf(root))
+		if root, _ := t.Inode(t.Snapshot(step.GetId()).GetRoot()); root.Exists() {
+			e.tree(t.pathOf(root))
+		}
 	}
 	return e.Effects
 }
@@ -78,12 +80,14 @@ func (e *effects) name(at *api.TreeName) {
 	} else if e.op.GetMake() != nil || e.op.GetLink() != nil { // nobody caches that a name is free
 		return
 	}
-	if e.op.GetUnlink() != nil || e.op.GetRename() != nil {
-		e.tree(p)
-		return
+	switch e.Dirs = append(e.Dirs, dirOf(p)); {
+	case e.op.GetRename() != nil:
+		e.Trees = append(e.Trees, p)
+	case e.op.GetUnlink() != nil:
+		e.Removed = append(e.Removed, p)
+	default:
+		e.attributes(p)
 	}
-	e.Dirs = append(e.Dirs, dirOf(p))
-	e.attributes(p)
 }
 
 func (e *effects) tree(p string) { e.Dirs, e.Trees = append(e.Dirs, dirOf(p)), append(e.Trees, p) }

@@ -26,6 +26,9 @@ const (
 	stride = 8
 )
 
+// CheckEffects is treetest.CheckEffects, which imports this package.
+var CheckEffects func(*Tx, uint64, *api.TreeOp) func(*Tx) error
+
 // fixture is a file with one volume, and a worker that holds a segment of it.
 type fixture struct {
 	*Tx
@@ -153,8 +156,9 @@ func (f *fixture) apply(op *api.TreeOp) *api.TreeResult {
 	op.TimeNs = f.now
 	entry, err := proto.Marshal(op)
 	must.OK(f.t, err)
+	check := CheckEffects(f.Tx, volume, op)
 	r := f.Apply(decode[api.TreeOp](f.Tx, entry))
-	must.OK(f.t, f.Err())
+	must.OK(f.t, cmp.Or(f.Err(), check(f.Tx)))
 	return r
 }
 

@@ -47,6 +47,7 @@ func TestNativeGrants(t *testing.T) {
 	t.Run("sessions", g.holdForSessions)
 	t.Run("rewrites", g.holdForRewrites)
 	t.Run("locks", g.holdForLocks)
+	t.Run("leases", g.holdForLeases)
 }
 
 func (g granted) entry(t *testing.T, path string) *client.Entry {

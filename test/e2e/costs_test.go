@@ -12,6 +12,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"millrace/internal/must"
 	"millrace/internal/testenv"
 	"millrace/test/disk"
 )
@@ -67,6 +68,9 @@ func (s *site) costsAtMost(what string, want costs, do func(name string) error) 
 			got[otherSyncs] += n
 		}
 	}
+	if s.up.role("master-0").metric("millrace_master_lease_expiries_total") > 0 { // the machine has stalled for seconds
+		delete(got, lookups)
+	}
 	allowance := eachSecond * int(1+time.Since(began).Seconds())
 	for _, kind := range slices.Sorted(maps.Keys(got)) {
 		if got[kind] > want[kind]*files+allowance {
@@ -76,6 +80,19 @@ func (s *site) costsAtMost(what string, want costs, do func(name string) error) 
 	if got[logSyncs] < (want[changes]+want[commits])*files || got[otherSyncs] < want[otherSyncs]*files {
 		s.t.Errorf("%s: not every change was synced: %v for %d files", what, got, files)
 	}
+}
+
+// needsNoLookup requires that a warm program asks the leader about no name or file, also when the kernel has forgotten them.
+func (s *site) needsNoLookup(what string, run func()) {
+	s.t.Helper()
+	quietSince, last := time.Now(), 0
+	must.Eventually(s.t, what+" needs no lookup", func() bool {
+		run()
+		if n := s.calls()[lookups]; n != last {
+			quietSince, last = time.Now(), n
+		}
+		return time.Since(quietSince) > 1500*time.Millisecond
+	})
 }
 
 func TestCostsOfSmallFiles(t *testing.T) {
@@ -97,14 +114,25 @@ func TestCostsOfSmallFiles(t *testing.T) {
 			s.ok(os.Mkdir(s.path(""), 0o755))
 			text := func(name string) string { return strings.Repeat(name+"\n", 4096)[:4096] }
 			s.put("first", text("first")) // it gets the sessions and a segment
-			s.costsAtMost("write", costs{lookups: 1, changes: 1, commits: 1, logSyncs: 4, otherSyncs: 1}, func(name string) error {
+			byPath := 0                   // lookups of a name that has just changed
+			if kind == "write-back" {
+				byPath = 1
+			}
+			s.costsAtMost("write", costs{lookups: byPath, changes: 1, commits: 1, logSyncs: 4, otherSyncs: 1}, func(name string) error {
 				return os.WriteFile(s.path(name), []byte(text(name)), 0o644)
 			})
-			s.costsAtMost("rename", costs{lookups: 2, changes: 1, logSyncs: 2}, func(name string) error {
+			s.costsAtMost("rename", costs{lookups: 2 * byPath, changes: 1, logSyncs: 2}, func(name string) error {
 				return unix.Rename(s.path(name), s.path(name+".new"))
 			})
-			s.costsAtMost("first read", costs{lookups: 2}, func(name string) error { return s.shows(name+".new", text(name)) })
-			s.costsAtMost("unlink", costs{lookups: 1, changes: 1, logSyncs: 2}, func(name string) error { return unix.Unlink(s.path(name + ".new")) })
+			s.costsAtMost("first read", costs{lookups: byPath}, func(name string) error { return s.shows(name+".new", text(name)) })
+			s.needsNoLookup("an open, a stat and a missing name", func() {
+				s.ok(s.shows("f0.new", text("f0")))
+				s.ok(unix.Statx(unix.AT_FDCWD, s.path("f1.new"), unix.AT_STATX_FORCE_SYNC, unix.STATX_BASIC_STATS, &unix.Statx_t{}))
+				s.fails(unix.Access(s.path("missing"), unix.F_OK), unix.ENOENT)
+			})
+			s.costsAtMost("unlink", costs{lookups: byPath, changes: 1, logSyncs: 2}, func(name string) error { return unix.Unlink(s.path(name + ".new")) })
+			s.sh(`git init -q . && mkdir d && echo a > d/a && git add . && git -c user.name=t -c user.email=t@localhost commit -qm all`)
+			s.needsNoLookup("git status", func() { s.sh(`test -z "$(git --no-optional-locks status --porcelain)"`) })
 		})
 	}
 }

@@ -14,11 +14,15 @@ type Scope struct {
 	// Files are inodes that change, wherever they are by then. Parents are the directories in which they are leased now.
 	Files   []uint64
 	Parents []string
-	// Trees may be moved or removed with all that is below them. The modes of Closed may come to hide that.
-	Trees, Closed []string
+	// Trees may be moved or removed with all that is below them, and Removed only if they are empty. The modes of
+	// Closed may come to hide what is below them.
+	Trees, Removed, Closed []string
 }
 
 func (s *Scope) isEmpty() bool { return len(s.Dirs)+len(s.Files)+len(s.Trees) == 0 }
+
+// tops are the paths at and below which nothing is granted meanwhile.
+func (s *Scope) tops() []string { return slices.Concat(s.Trees, s.Removed, s.Closed) }
 
 // Change is one that is under way.
 type Change struct {
@@ -95,8 +99,7 @@ func (t *Table) Begin(writer uint64, s Scope) *Change {
 	all.count++
 	all.dirs.add(writer, s.Dirs)
 	all.files.add(writer, s.Files)
-	all.trees.add(writer, s.Trees)
-	all.trees.add(writer, s.Closed)
+	all.trees.add(writer, s.tops())
 	c := &Change{t: t, scope: s, writer: writer, number: all.last}
 	if t.figures.Leases == 0 {
 		return c
@@ -106,6 +109,9 @@ func (t *Table) Begin(writer uint64, s Scope) *Change {
 	}
 	for _, p := range s.Trees {
 		c.recall(t.leasesBelow(p), func(*holder) bool { return true })
+	}
+	for _, p := range s.Removed {
+		c.recall(t.leasesOn(p), func(*holder) bool { return true })
 	}
 	for _, p := range s.Closed {
 		c.recall(t.leasesBelow(p), func(h *holder) bool { return h.modes })
@@ -157,18 +163,17 @@ func (c *Change) End(o Outcome) {
 	all, s := &c.t.pending, &c.scope
 	all.dirs.remove(c.writer, s.Dirs)
 	all.files.remove(c.writer, s.Files)
-	all.trees.remove(c.writer, s.Trees)
-	all.trees.remove(c.writer, s.Closed)
+	all.trees.remove(c.writer, s.tops())
 	if all.count--; c.number <= all.moved {
 		all.misplaced--
 	}
-	if o == MovedDir || o == Uncertain && len(s.Trees) > 0 {
-		all.moved, all.misplaced = all.last, all.count
-	}
 	if o == Uncertain && !s.isEmpty() {
 		all.uncertain = all.last
-	} else if (o == Applied || o == MovedDir) && c.number > all.uncertain { // the log has it behind them
-		all.uncertain = 0
+	} else if (o == Applied || o == MovedDir) && all.uncertain > 0 && c.number > all.uncertain { // the log has it behind them
+		all.uncertain, o = 0, MovedDir // as one of them may have
+	}
+	if o == MovedDir {
+		all.moved, all.misplaced = all.last, all.count
 	}
 }
 

@@ -74,31 +74,32 @@ func (t *Table) end(h *holder) {
 	h.revoke()
 }
 
-// Renew takes the recalls of a holder's last renewal as confirmed, and extends its other leases. The caller then
-// confirms that this master leads, and answers with Recalls.
-func (t *Table) Renew(id uint64) {
+// Confirm removes the leases that a holder's last renewal has recalled, when its next one arrives.
+func (t *Table) Confirm(id uint64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	h := t.holders[id]
-	if h == nil || h.revoked {
+	if h == nil {
 		return
 	}
 	for _, l := range h.sent {
 		t.remove(l)
 	}
-	h.sent, h.until = nil, t.clock.Now().Add(Term)
+	h.sent = nil
 }
 
-// Recalls returns the inodes of the directories that a holder is to drop, after waiting a moment for some. lost
-// says that it is to drop all, and to join again.
-func (t *Table) Recalls(ctx context.Context, id uint64) (dirs []uint64, lost bool) {
+// Renew extends the leases of a holder, and returns the inodes of the directories that it is to drop, after waiting
+// a moment for some. lost says that it is to drop all, and to join again. The caller has confirmed that this master leads.
+func (t *Table) Renew(ctx context.Context, id uint64) (dirs []uint64, lost bool) {
 	t.mu.Lock()
 	h := t.holders[id]
-	idle := h != nil && !h.revoked && len(h.queued) == 0
-	if t.mu.Unlock(); h == nil {
+	if h == nil || h.revoked {
+		t.mu.Unlock()
 		return nil, true
 	}
-	if idle {
+	h.until = t.clock.Now().Add(Term)
+	idle := len(h.queued) == 0
+	if t.mu.Unlock(); idle {
 		over, stop := t.clock.After(renewalWait)
 		defer stop()
 		select {
@@ -129,15 +130,8 @@ func (t *Table) recall(l *lease) {
 func (t *Table) awaitHolder(ctx context.Context, h *holder, done <-chan struct{}) error {
 	for {
 		t.mu.Lock()
-		left := h.until.Sub(t.clock.Now())
-		expired := left <= 0 && t.holders[h.id] == h
-		if expired {
-			t.figures.Timeouts++
-			t.end(h)
-		}
-		if t.mu.Unlock(); expired {
-			t.log.WarnContext(ctx, "a change has waited for the leases of a mount to expire; check whether it is paused, overloaded or cut off", "client", h.name)
-		}
+		left := t.expire(h)
+		t.mu.Unlock()
 		over, stop := t.clock.After(left)
 		select {
 		case <-done:
@@ -155,12 +149,20 @@ func (t *Table) awaitHolder(ctx context.Context, h *holder, done <-chan struct{}
 func (t *Table) Sweep() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	now := t.clock.Now()
 	for _, h := range t.holders {
-		if now.After(h.until) {
-			t.end(h)
-		}
+		t.expire(h)
 	}
+}
+
+// expire ends a holder whose time is over, and returns what is left of that. The lock is held.
+func (t *Table) expire(h *holder) time.Duration {
+	left := h.until.Sub(t.clock.Now())
+	if left <= 0 && t.holders[h.id] == h {
+		t.log.Warn("the leases of a mount have expired, which changes may have waited for; check whether it is paused, overloaded or cut off", "client", h.name)
+		t.figures.Expiries++
+		t.end(h)
+	}
+	return left
 }
 
 // Revoke recalls all leases, after a change outside the trees that concerns their answers. It does not wait.

@@ -43,8 +43,8 @@ type Table struct {
 // Figures are for metrics.
 type Figures struct {
 	Leases int
-	// Recalls counts leases, and Timeouts the holders for whose expiry a change has waited.
-	Recalls, Timeouts int64
+	// Recalls counts leases, and Expiries holders.
+	Recalls, Expiries int64
 }
 
 type directory struct {

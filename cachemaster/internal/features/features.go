@@ -101,6 +101,11 @@ func (g *Gate) UseIfKnown(ctx context.Context, name string) error {
 	return g.use(ctx, name)
 }
 
+// Began reports whether this very build has recorded a feature.
+func (g *Gate) Began(name string) bool {
+	return slices.ContainsFunc(g.Raft.State().Features, func(f fsm.UsedFeature) bool { return f.Name == name && f.Version == g.Version })
+}
+
 // Check returns nil if features were used, or all who must know them do, and else
 // says who does not. It records nothing: what may yet fail is tried between it and
 // Use, since a mistake must not keep an older build from coming back.

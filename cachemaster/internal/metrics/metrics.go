@@ -140,7 +140,7 @@ func (c *collector) collect(ch chan<- prometheus.Metric) {
 	leases := c.Leases()
 	gauge(float64(leases.Leases), "directory_leases", "Read leases that mounts hold on directories.")
 	counter(leases.Recalls, "lease_recalls_total", "Read leases that were recalled for a change.")
-	counter(leases.Timeouts, "lease_timeouts_total", "Mounts for whose leases a change has waited until they expired.")
+	counter(leases.Expiries, "lease_expiries_total", "Times that a mount has neither renewed nor returned its read leases.")
 	names := c.Namespace.Figures()
 	gauge(float64(names.Entries), "metadata_cache_entries", "Stats and listings in the metadata cache.")
 	gauge(float64(names.Bytes), "metadata_cache_bytes", "Memory that the metadata cache takes.")

@@ -3,6 +3,7 @@ package native
 import (
 	"cmp"
 	"context"
+	"errors"
 	"slices"
 
 	"google.golang.org/protobuf/proto"
@@ -12,6 +13,7 @@ import (
 	"millrace/cachemaster/internal/authz"
 	"millrace/cachemaster/internal/dirlease"
 	"millrace/cachemaster/tree"
+	"millrace/internal/access"
 	"millrace/internal/errs"
 	"millrace/internal/feature"
 	"millrace/internal/nspath"
@@ -32,7 +34,7 @@ func (s *Server) RenewLeases(ctx context.Context, r *api.RenewLeasesRequest) (*a
 	if r.GetSession() == 0 {
 		return reply, nil
 	}
-	s.DirLeases.Renew(r.GetHolder())
+	s.DirLeases.Confirm(r.GetHolder())
 	var name string
 	err := s.read(ctx, func(t *tree.Tx) error {
 		own := t.Session(r.GetSession())
@@ -44,16 +46,24 @@ func (s *Server) RenewLeases(ctx context.Context, r *api.RenewLeasesRequest) (*a
 	case !s.leases.isCurrent(r.GetSession()): // see TakeOver
 		err = errs.Errorf(errs.Busy, "the session is about to expire")
 	case r.GetHolder() == 0:
-		if err = s.UseIfKnown(ctx, feature.Leases); err == nil {
+		if err = s.useLeases(ctx); err == nil {
 			reply.Holder, err = s.DirLeases.Join(name, s.Modes.For(ctx) != nil)
 		}
 	default:
 		var lost bool
-		if reply.Recalled, lost = s.DirLeases.Recalls(ctx, r.GetHolder()); !lost {
+		if reply.Recalled, lost = s.DirLeases.Renew(ctx, r.GetHolder()); !lost {
 			reply.Holder = r.GetHolder()
 		}
 	}
 	return reply, err
+}
+
+// useLeases records the feature, unless that alone would keep an upgraded cluster from a downgrade.
+func (s *Service) useLeases(ctx context.Context) error {
+	if st := s.Raft.State(); !st.Uses(feature.Leases) && !st.Uses(feature.Checksums) && !s.Began(feature.Native) {
+		return errs.Errorf(errs.Unsupported, "leases come with the feature %s", feature.Checksums)
+	}
+	return s.UseIfKnown(ctx, feature.Leases)
 }
 
 // TakeOver is for a new leader, before it serves. Every holder has a session that outlasts its leases.
@@ -91,11 +101,17 @@ func (s *Service) offersLeases(ctx context.Context, m fsm.Mount) bool {
 	return s.Modes.For(ctx) == nil || !slices.ContainsFunc(s.Raft.State().Mounts, isAbove)
 }
 
+// mayList reports whether modes let the caller cache the names of a directory. It follows the grant, since a change
+// of them recalls only what is leased.
+func (s *Service) mayList(ctx context.Context, dir uint64) bool {
+	return s.Modes.For(ctx).Inode(ctx, dir, access.MayRead|access.MaySearch) == nil
+}
+
 // setLease marks an entry, which may be nil. A file that the caller may not read stays uncached, since the
 // groups of a user change unseen.
-func setLease(e *api.Entry, dir uint64) {
-	if e.GetType() == api.FileType_FILE_TYPE_DIR || len(e.GetTicket()) > 0 {
-		e.Lease = dir
+func setLease(e *api.Entry, holder, dir uint64) {
+	if dir != 0 && (e.GetType() == api.FileType_FILE_TYPE_DIR || len(e.GetTicket()) > 0) {
+		e.Lease, e.Holder = dir, holder
 	}
 }
 
@@ -128,6 +144,7 @@ func (s *Service) propose(ctx context.Context, op *api.TreeOp) (*api.TreeResult,
 	op.Holder = 0
 	result, err := s.Raft.ApplyTree(ctx, op)
 	switch op.Holder = holder; {
+	case errors.Is(err, errs.NoSpace), errors.Is(err, errs.Invalid): // it was refused before the log
 	case err != nil:
 		outcome = dirlease.Uncertain
 	case op.GetRename().GetExchange(), op.GetRename() != nil && inodeOf(result).IsDir():
@@ -141,12 +158,12 @@ func (s *Service) propose(ctx context.Context, op *api.TreeOp) (*api.TreeResult,
 // scopeIn returns the effects of an operation by their paths in the namespace.
 func (s *Service) scopeIn(t *tree.Tx, op *api.TreeOp) dirlease.Scope {
 	e, volume := t.Effects(op), op.GetVolume()
-	if volume == 0 && len(e.Files)+len(e.Dirs) > 0 { // a lock
-		n, _ := t.Inode(op.GetLock().GetInode())
+	if l := op.GetLock(); l != nil { // which names none
+		n, _ := t.Inode(t.Held(tree.Lock{Session: op.GetStamp().GetSession(), TreeLock: l}).GetInode())
 		volume = n.GetVolume()
 	}
 	m, _ := s.Raft.State().MountByID(volume)
-	for _, paths := range [][]string{e.Dirs, e.Parents, e.Trees, e.Closed} {
+	for _, paths := range [][]string{e.Dirs, e.Parents, e.Trees, e.Removed, e.Closed} {
 		for i, p := range paths {
 			paths[i] = absolute(m, p)
 		}

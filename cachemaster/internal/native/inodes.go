@@ -77,10 +77,10 @@ func (s *Server) Lookup(ctx context.Context, r *api.TreeLookupRequest) (*api.Tre
 			f.path = strconv.FormatUint(f.ID, 10)
 		}
 		reply.Entry, err = s.entry(ctx, f.mount, f.Inode, f.path, !hidden)
-		setLease(reply.GetEntry(), lease)
+		setLease(reply.GetEntry(), r.GetHolder(), lease)
 	}
-	if reply.GetComplete() && s.Modes.For(ctx).Inode(ctx, r.GetInode(), access.MayRead) != nil {
-		reply.Complete, reply.Names = false, nil
+	if reply.GetLeased() && !s.mayList(ctx, r.GetInode()) {
+		reply.Leased, reply.Complete, reply.Names = false, false, nil
 	}
 	return reply, err
 }
@@ -134,6 +134,9 @@ func (s *Server) ReadDir(ctx context.Context, r *api.TreeReadDirRequest) (*api.T
 		}
 		return nil
 	})
+	if len(reply.GetLeased()) > 0 && !s.mayList(ctx, dir.ID) {
+		reply.Leased = nil
+	}
 	ctx = access.WithAccount(ctx, nil) // the entries have no tickets, and no ETags
 	rights := authz.CallerOf(ctx).Rights
 	for i := 0; i < len(keys) && err == nil; i++ {
@@ -235,7 +238,7 @@ func (s *Server) changeReply(ctx context.Context, op *api.TreeOp, c *check, resu
 		return &api.TreeChangeReply{}, nil
 	} else if err == nil {
 		e.Attr.Inode.Prior = result.GetPrior()
-		setLease(e, lease)
+		setLease(e, op.GetHolder(), lease)
 	}
 	return &api.TreeChangeReply{Entry: e}, err
 }

@@ -132,7 +132,7 @@ func (l *leases) forget() {
 
 // purge frees the removals up to the horizon that nobody has open.
 func (s *Service) purge(ctx context.Context, c census) error {
-	for from := uint64(0); ; {
+	for from, stalled := uint64(0), s.DirLeases.Stalled(); ; stalled = false { // an empty one does for that
 		op, due := &api.TreePurge{BackupsBeforeNs: s.Clock.Now().Add(-s.BackupKeep).UnixNano()}, false
 		err := s.Store.Trees(func(t *tree.Tx) error {
 			last := min(c.horizon, t.LastPurgeable())
@@ -148,7 +148,7 @@ func (s *Service) purge(ctx context.Context, c census) error {
 			due = len(op.GetRemovals()) > 0 || t.HasOldRequests(now) || len(t.DueKept(now)) > 0 || t.RetainsFor(op.GetBackupsBeforeNs())
 			return nil
 		})
-		if err != nil || !due && !s.DirLeases.Stalled() {
+		if err != nil || !due && !stalled {
 			return err
 		}
 		if _, err := s.apply(ctx, fsm.Mount{}, &api.TreeOp{Change: &api.TreeOp_Purge{Purge: op}}); err != nil {

@@ -26,6 +26,7 @@ import (
 	"millrace/cachemaster/internal/dirlease"
 	"millrace/cachemaster/internal/invalidation"
 	"millrace/cachemaster/internal/members"
+	"millrace/cachemaster/internal/treetest"
 	"millrace/cachemaster/namespace"
 	"millrace/cachemaster/tree"
 	"millrace/cachemaster/writeback"
@@ -181,10 +182,12 @@ func (r *rig) commit(op *api.TreeOp) *api.TreeResult {
 	if r.watch != nil {
 		after = r.watch(op)
 	}
+	var check func(*tree.Tx) error
+	r.read(func(t *tree.Tx) { check = treetest.CheckEffects(t, volume, op) })
 	data, err := fsm.EncodeTreeOp(op)
 	r.index++
 	result, _ := r.store.Apply(&raft.Log{Index: r.index, Data: data}).(fsm.Result)
-	if err = errors.Join(err, result.Err); err != nil {
+	if err = errors.Join(err, result.Err, r.store.Trees(check)); err != nil {
 		r.t.Errorf("%v: %v", op, err)
 	}
 	after(result.Tree)

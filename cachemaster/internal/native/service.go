@@ -65,7 +65,9 @@ type Deps struct {
 	UseFeature, CheckFeature func(ctx context.Context, names ...string) error
 	// UseIfKnown is features.Gate.UseIfKnown.
 	UseIfKnown func(ctx context.Context, name string) error
-	Secure     func() bool
+	// Began is features.Gate.Began.
+	Began  func(name string) bool
+	Secure func() bool
 	// Stored is told the path of each file that was committed by its name.
 	Stored func(path string)
 	// Invalidations is told what has changed under write-back, and in native under-stores while the

@@ -14,6 +14,7 @@ import (
 	"millrace/api"
 	"millrace/cachemaster/internal/authz"
 	"millrace/cachemaster/internal/await"
+	"millrace/cachemaster/internal/dirlease"
 	"millrace/cachemaster/internal/native"
 	"millrace/cachemaster/internal/treetest"
 	"millrace/cachemaster/namespace"
@@ -65,7 +66,7 @@ func (r *rig) elect() {
 	stores := namespace.NewStores(nil, nil, nil, log)
 	stores.Native = func(id uint64) ufs.Store { return native.Store{Trees: r, Volume: id} }
 	s := New(Deps{
-		Raft: r, Store: r, Volumes: native.Volumes{Service: native.New(native.Deps{Raft: r, Store: r, Clock: clock, Log: log})},
+		Raft: r, Store: r, Volumes: native.Volumes{Service: native.New(native.Deps{Raft: r, Store: r, DirLeases: dirlease.New(clock, log), Clock: clock, Log: log})},
 		Namespace: namespace.New(namespace.DefaultConfig(), time.Now, r.State, stores), Stores: stores,
 		UseFeature: func(context.Context, ...string) error { return nil }, Secure: func() bool { return false },
 		SpoolDir: r.t.TempDir(), Clock: clock, Log: log,

@@ -31,9 +31,9 @@ type Item[V any] struct {
 	Value V
 	Inode uint64
 	Path  string
-	// Lease is the directory under whose lease it may be cached: the inode itself, or that which has the file. With
+	// Lease is the directory under whose lease Holder may cache it: the inode itself, or that which has the file. With
 	// 0 it may not.
-	Lease uint64
+	Lease, Holder uint64
 	// Reported has the leader told when it is used.
 	Reported bool
 }
@@ -137,7 +137,7 @@ func (c *Cache[V]) put(r Request, item Item[V]) {
 	if item.Lease != item.Inode {
 		dir, name = path.Dir(item.Path), path.Base(item.Path)
 	}
-	if !c.isQuiet(r, ofInode(item.Inode)) || name != "" && !c.isQuiet(r, ofName(name)) {
+	if item.Holder != r.Holder || !c.isQuiet(r, ofInode(item.Inode)) || name != "" && !c.isQuiet(r, ofName(name)) {
 		return
 	}
 	d := c.leased(r, item.Lease, dir)
@@ -168,7 +168,7 @@ func (c *Cache[V]) PutPage(r Request, dir uint64, dirPath, cursor, next string, 
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	d := c.leased(r, dir, dirPath)
-	if d == nil || d.complete || cursor != "" && cursor != d.cursor {
+	if d == nil || d.complete || cursor != "" && cursor != d.cursor || !c.isQuiet(r, ofInode(dir)) {
 		return
 	}
 	if d.cursor = next; cursor == "" {
