@@ -2,7 +2,6 @@ package client
 
 import (
 	"context"
-
 	"time"
 
 	"google.golang.org/grpc"

@@ -5,5 +5,5 @@ import (
 	"millrace/cachemaster/tree"
 )
 
-// Every operation of the fixture is compared with its Effects.
+// The operations of the fixture are compared with their Effects.
 func init() { tree.CheckEffects = treetest.CheckEffects } //nolint:gochecknoinits // the fixture cannot import it

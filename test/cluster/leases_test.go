@@ -7,6 +7,8 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -20,6 +22,7 @@ import (
 	"millrace/internal/testenv"
 	"millrace/internal/testmode"
 	"millrace/internal/wait"
+	"millrace/launch/process"
 	"millrace/test/hosts"
 )
 
@@ -44,7 +47,7 @@ func (r *register) read(path string) error {
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	r.enter(porcupine.Operation{Output: string(text), Call: int64(from)})
+	r.enter(porcupine.Operation{Output: string(text), Call: int64(from), Metadata: path})
 	return nil
 }
 
@@ -53,6 +56,18 @@ func (r *register) enter(call porcupine.Operation) {
 	defer r.mu.Unlock()
 	call.Return = int64(time.Since(r.began))
 	r.calls = append(r.calls, call)
+}
+
+// String has the writes, and the last reads of each text.
+func (r *register) String() string {
+	var text strings.Builder
+	shown := make(map[any]int)
+	for _, c := range slices.Backward(r.calls) {
+		if shown[c.Output]++; shown[c.Output] <= 4 {
+			fmt.Fprintf(&text, "%v to %v: %+v\n", time.Duration(c.Call), time.Duration(c.Return), []any{c.Input, c.Output, c.Metadata})
+		}
+	}
+	return text.String()
 }
 
 func (r *register) isLinearizable() bool {
@@ -185,7 +200,7 @@ func (l *leasing) round(t *testing.T, name string, fault func(context.Context, *
 	must.OK(t, readers.Wait())
 	for kind, r := range registers {
 		if !r.isLinearizable() {
-			t.Errorf("%s: no order explains the %d calls", kind, len(r.calls))
+			t.Errorf("%s: no order explains the %d calls, among them:\n%v", kind, len(r.calls), r)
 		}
 	}
 }
@@ -194,8 +209,9 @@ func lookupsAt(t *testing.T, leader *Process) (n float64) {
 	t.Helper()
 	for _, transport := range []string{"pooled", "plain"} {
 		calls, err := leader.Metric(t.Context(), fmt.Sprintf(`millrace_master_calls_total{method="TreeService/Lookup",transport=%q}`, transport))
-		must.OK(t, err)
-		n += calls
+		if n += calls; !errors.Is(err, process.ErrNoMetric) {
+			must.OK(t, err)
+		}
 	}
 	return n
 }
@@ -209,7 +225,8 @@ func TestRegisterFindsAStaleRead(t *testing.T) {
 
 // holdForLeases comes last, since it takes a grant away.
 func (g granted) holdForLeases(t *testing.T) {
-	trees, at, leader := g.ann.Trees(), g.name(t, "shared", "f"), g.leader(t)
+	must.OK(t, writeWhole(bounded(t), g.admin, "/scratch/shared/leased", nil))
+	trees, at, leader := g.ann.Trees(), g.name(t, "shared", "leased"), g.leader(t)
 	trees.UseLeases()
 	lookUp := func(at client.Name) *client.Entry {
 		e, _, err := trees.Lookup(bounded(t), at)

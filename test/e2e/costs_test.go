@@ -131,7 +131,8 @@ func TestCostsOfSmallFiles(t *testing.T) {
 				s.fails(unix.Access(s.path("missing"), unix.F_OK), unix.ENOENT)
 			})
 			s.costsAtMost("unlink", costs{lookups: byPath, changes: 1, logSyncs: 2}, func(name string) error { return unix.Unlink(s.path(name + ".new")) })
-			s.sh(`git init -q . && mkdir d && echo a > d/a && git add . && git -c user.name=t -c user.email=t@localhost commit -qm all`)
+			s.sh(`git init -q --template= . && mkdir d && echo a > d/a && git add . &&
+				git -c user.name=t -c user.email=t@localhost -c maintenance.auto=false commit -qm all`)
 			s.needsNoLookup("git status", func() { s.sh(`test -z "$(git --no-optional-locks status --porcelain)"`) })
 		})
 	}

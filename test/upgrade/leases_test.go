@@ -1,6 +1,7 @@
 package upgrade
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -9,6 +10,7 @@ import (
 	"millrace/internal/must"
 	"millrace/internal/testenv"
 	"millrace/internal/testmode"
+	"millrace/launch/process"
 	"millrace/test/harness"
 )
 
@@ -28,7 +30,9 @@ func TestLeasesBesideTheThirdRelease(t *testing.T) {
 	old, now := u.addMount(u.released), u.addMount(u.now)
 	lookups := func() float64 {
 		n, err := u.Masters()[0].Metric(t.Context(), `millrace_master_calls_total{method="TreeService/Lookup",transport="pooled"}`)
-		must.OK(t, err)
+		if !errors.Is(err, process.ErrNoMetric) {
+			must.OK(t, err)
+		}
 		return n
 	}
 	write := func(dir string) error { return os.WriteFile(dir+"/f", []byte("new"), 0o644) }

@@ -10,9 +10,9 @@ import (
 )
 
 const (
-	// Term is for how long leases last from the arrival of a renewal. A holder counts HolderTerm from when it has
-	// sent that, which allows for clocks of different speeds.
-	Term       = 2 * time.Second
+	// Term is for how long leases last from the arrival of a renewal.
+	Term = 2 * time.Second
+	// HolderTerm is what the holder counts from when it has sent that, which allows for clocks of different speeds.
 	HolderTerm = Term - Term/20
 	// renewalWait is for how long a renewal waits for recalls.
 	renewalWait = Term / 4

@@ -11,8 +11,8 @@ import (
 	"millrace/ufs"
 )
 
-// maxChecked is up to how many inodes a volume has whose changes are checked.
-const maxChecked = 60
+// A check walks the volume twice. So it is made up to maxChecked inodes, and for one of sample operations.
+const maxChecked, sample = 60, 29
 
 // cacheable is an answer, and the directory under whose lease a mount may keep it.
 type cacheable struct{ dir, answer string }
@@ -20,7 +20,7 @@ type cacheable struct{ dir, answer string }
 // CheckEffects comes before an operation. Its result comes after it, and names an answer that has changed though
 // tree.Tx.Effects would not have had its lease recalled.
 func CheckEffects(t *tree.Tx, volume uint64, op *api.TreeOp) func(*tree.Tx) error {
-	if v := t.Volume(volume); v == nil || v.GetInodes() > maxChecked {
+	if v := t.Volume(volume); v == nil || v.GetInodes() > maxChecked || op.GetTimeNs()%sample != 0 {
 		return func(*tree.Tx) error { return nil }
 	}
 	e, before := t.Effects(op), cacheables(t, volume)

@@ -39,7 +39,7 @@ func NewRetries() *Retries {
 	return &Retries{expected: expected}
 }
 
-// retryKey is a thread and one of the other fields. Threads that this process cannot see are all 0.
+// retryKey is a thread and at most one of the other fields. Threads that this process cannot see are all 0.
 type retryKey struct {
 	pid        uint32
 	path, name string
@@ -49,13 +49,19 @@ type retryKey struct {
 type retry struct {
 	until   time.Time
 	toWrite bool
-	looked  bool // its lookup is done, so the name no longer stands for any node
+	looked  bool   // its lookup is done, so the name no longer stands for any node
+	name    string // at the key of the thread alone: the last one that it was to look up
 }
 
-// The lock is held for put, has and remove.
+// The lock is held for put, putName, has and remove.
 
 func (r *Retries) put(k retryKey, timeout time.Duration, toWrite bool) {
 	r.expected.Add(k, retry{until: time.Now().Add(timeout), toWrite: toWrite})
+}
+
+func (r *Retries) putName(pid uint32, p string, toWrite bool) {
+	r.put(retryKey{pid: pid, name: path.Base(p)}, RetryTimeout, toWrite)
+	r.expected.Add(retryKey{pid: pid}, retry{name: path.Base(p)})
 }
 
 func (r *Retries) has(k retryKey) bool {
@@ -94,7 +100,7 @@ func (r *Retries) Served(pid uint32, p string) {
 func (r *Retries) Expect(pid uint32, p string, toWrite bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.put(retryKey{pid: pid, name: path.Base(p)}, RetryTimeout, toWrite)
+	r.putName(pid, p, toWrite)
 }
 
 // ExpectOnce is Expect for a thread that has come to a node by an outdated name, on its way to p.
@@ -107,7 +113,7 @@ func (r *Retries) ExpectOnce(pid uint32, node uint64, p string) bool {
 		return false
 	}
 	r.put(k, RetryTimeout, false)
-	r.put(retryKey{pid: pid, name: path.Base(p)}, RetryTimeout, true) // it may write
+	r.putName(pid, p, true) // it may write
 	return true
 }
 
@@ -132,14 +138,17 @@ func (r *Retries) Found(pid uint32, name string, node uint64) {
 	r.put(retryKey{pid: pid, node: node}, openAfterLookup, false)
 }
 
-// Missed notes that a lookup has found nothing. If that was a retry, it can only go on to make the name.
+// Missed notes that a lookup has found nothing. If that was a retry, it can only go on to make the name. If a
+// directory on its way was missing, it has ended.
 func (r *Retries) Missed(pid uint32, name string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	k := retryKey{pid: pid, name: name}
-	if x, ok := r.expected.Peek(k); ok {
-		x.looked = true
-		r.expected.Add(k, x)
+	last, _ := r.expected.Peek(retryKey{pid: pid})
+	for _, k := range []retryKey{{pid: pid, name: name}, {pid: pid, name: last.name}} {
+		if x, ok := r.expected.Peek(k); ok {
+			x.looked = true
+			r.expected.Add(k, x)
+		}
 	}
 }
 
@@ -182,6 +191,6 @@ func (r *Retries) Restore(all []SavedRetry) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, s := range all {
-		r.expected.Add(retryKey{s.PID, s.Path, s.Name, s.Node}, retry{time.Now().Add(s.Left), s.ToWrite, s.Missed})
+		r.expected.Add(retryKey{s.PID, s.Path, s.Name, s.Node}, retry{until: time.Now().Add(s.Left), toWrite: s.ToWrite, looked: s.Missed})
 	}
 }

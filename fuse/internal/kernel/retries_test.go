@@ -50,6 +50,7 @@ func TestRetryDoesNotCoverOtherFilesOfItsName(t *testing.T) {
 	for result, lookup := range map[string]func(*Retries){
 		"another node": func(r *Retries) { r.Found(7, "f", 41) },
 		"nothing":      func(r *Retries) { r.Missed(7, "f") },
+		"no directory": func(r *Retries) { r.Missed(7, "a") },
 	} {
 		r := NewRetries()
 		r.Expect(7, "/a/f", false)

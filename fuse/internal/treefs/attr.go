@@ -116,14 +116,14 @@ func (t *FS) GetAttr(cancel <-chan struct{}, in *gofuse.GetAttrIn, out *gofuse.A
 	}
 	e := n.known()
 	if e == nil || t.answers.validity(e) == 0 || !e.Dir && e.Asked.Before(*t.changed.Load()) {
-		ctx := t.Req.Context(cancel, in.Pid)
+		ctx, came := t.Req.Context(cancel, in.Pid), time.Now()
 		defer ctx.End()
 		switch fresh, err := t.Leader.Stat(ctx, n.inode); {
-		case err == nil && t.isGone(n, e, fresh) && t.Retries.ExpectOnce(in.Pid, n.id, n.path()):
+		case err == nil && t.isGone(n, e, fresh, came) && t.Retries.ExpectOnce(in.Pid, n.id, n.path()):
 			return kernel.Retry
 		case err == nil:
 			e = fresh
-		case e != nil && errs.KindOf(err) == errs.Stale && !t.mayBeMisnamed(n, ""): // an open pipe or directory
+		case e != nil && errs.KindOf(err) == errs.Stale && !t.mayBeMisnamed(n, "", came): // an open pipe or directory
 			t.fillAttr(&out.Attr, n, e)
 			out.Nlink = 0
 			return gofuse.OK

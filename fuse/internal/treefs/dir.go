@@ -2,6 +2,7 @@ package treefs
 
 import (
 	"context"
+	"time"
 
 	gofuse "github.com/hanwen/go-fuse/v2/fuse"
 
@@ -14,12 +15,12 @@ import (
 func (t *FS) OpenDir(cancel <-chan struct{}, in *gofuse.OpenIn, out *gofuse.OpenOut) gofuse.Status {
 	n := t.nodes.get(in.NodeId)
 	if n.id != kernel.RootID && !t.Retries.Arrived(in.Pid, n.path(), n.id) { // as in open: another host may have given its name away
-		ctx := t.Req.Context(cancel, in.Pid)
+		ctx, came := t.Req.Context(cancel, in.Pid), time.Now()
 		defer ctx.End()
 		e, err := t.Leader.Stat(ctx, n.inode)
 		if err != nil {
 			return t.status("opendir", n, err)
-		} else if t.wasMovedOrRemoved(n, e) {
+		} else if t.wasMovedOrRemoved(n, e, came) {
 			t.Retries.Expect(in.Pid, n.path(), false)
 			return kernel.Retry
 		}

@@ -1,6 +1,6 @@
 // Package treefs serves nodes by inode: all of a native under-store, and the files that the tree of
-// write-back holds. Each change of a name is one call to the leader (names.go), and so is each OPEN
-// (open.go). An open node follows its file's versions (versions.go, read.go), and has one draft
+// write-back holds. Each change of a name is one call to the leader (names.go). Each lookup and OPEN gets the leader's present
+// answer (open.go), which client.Trees has without a call while it holds a lease. An open node follows its file's versions (versions.go, read.go), and has one draft
 // (draft.go), which programs commit (commit.go) or time does (autosave.go).
 //
 // It knows no path nodes. Package pathfs calls it where a path leads into a tree (bypath.go).

@@ -111,14 +111,14 @@ func (t *FS) Lookup(cancel <-chan struct{}, in *gofuse.InHeader, name string, ou
 	if len(name) > kernel.MaxNewName {
 		return gofuse.Status(syscall.ENAMETOOLONG)
 	}
-	ctx := t.Req.Context(cancel, in.Pid)
+	ctx, came := t.Req.Context(cancel, in.Pid), time.Now()
 	defer ctx.End()
 	sent, toWrite := t.Retries.Expects(in.Pid, name)
 	e, dirPath, err := t.Leader.Lookup(ctx, dir.child(name))
 	switch {
 	case err != nil:
 		return t.status("lookup", dir, err)
-	case t.mayBeMisnamed(dir, dirPath) && (e != nil || t.mayExist(ctx, dir, name)) && t.Retries.ExpectOnce(in.Pid, dir.id, name):
+	case t.mayBeMisnamed(dir, dirPath, came) && (e != nil || t.mayExist(ctx, dir, name)) && t.Retries.ExpectOnce(in.Pid, dir.id, name):
 		return kernel.Retry
 	case e == nil:
 		t.Retries.Missed(in.Pid, name)

@@ -3,6 +3,7 @@ package treefs
 import (
 	"cmp"
 	"path"
+	"time"
 
 	gofuse "github.com/hanwen/go-fuse/v2/fuse"
 
@@ -19,12 +20,12 @@ func (o *openFile) JoinLocks() (*locktable.File, error) {
 }
 
 func (o *openFile) MoveToNewest(flock bool) gofuse.Status {
-	t, n := o.fs, o.node
+	t, n, came := o.fs, o.node, time.Now()
 	t.ExpireAnswers()
 	e, err := t.Leader.Stat(t.Req.Life, n.inode)
 	if err != nil {
 		return t.failed("lock", n, err)
-	} else if named := cmp.Or(t.nodes.of(n.inode), n); t.wasMovedOrRemoved(named, e) {
+	} else if named := cmp.Or(t.nodes.of(n.inode), n); t.wasMovedOrRemoved(named, e, came) {
 		t.dropName(named)
 	}
 	var status gofuse.Status

@@ -16,17 +16,17 @@ import (
 // leader's answers have present paths, which tell.
 
 // mayBeMisnamed reports whether the kernel may have come to n by a cached name that it has lost. p
-// is its present path; "" if it has none.
-func (t *FS) mayBeMisnamed(n *node, p string) bool {
+// is its present path; "" if it has none. The request came at a time, since when it may have waited for a leader.
+func (t *FS) mayBeMisnamed(n *node, p string, came time.Time) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	return p != n.name && time.Now().Before(n.named) && p != t.moves.follow(n.name, n.nameSince)
+	return p != n.name && came.Before(n.named) && p != t.moves.follow(n.name, n.nameSince)
 }
 
 // wasMovedOrRemoved is mayBeMisnamed for the leader's answer about n, which has the last path of
 // what was removed.
-func (t *FS) wasMovedOrRemoved(n *node, e *client.Entry) bool {
-	return t.mayBeMisnamed(n, e.Path) || e.Inode().Links == 0 && t.mayBeMisnamed(n, "")
+func (t *FS) wasMovedOrRemoved(n *node, e *client.Entry, came time.Time) bool {
+	return t.mayBeMisnamed(n, e.Path, came) || e.Inode().Links == 0 && t.mayBeMisnamed(n, "", came)
 }
 
 // nameOf returns the path by which the kernel knows the node of e, whose directories may have been renamed.
@@ -41,8 +41,8 @@ func (t *FS) nameOf(n *node, e *client.Entry) string {
 
 // isGone reports whether a GETATTR has come by a name that the node has lost. One of an open file, or
 // of a directory that was only moved, may have come by a descriptor, for which nothing is repeated.
-func (t *FS) isGone(n *node, known, fresh *client.Entry) bool {
-	return (known == nil || known.Dir && fresh.Inode().Links == 0) && t.wasMovedOrRemoved(n, fresh)
+func (t *FS) isGone(n *node, known, fresh *client.Entry, came time.Time) bool {
+	return (known == nil || known.Dir && fresh.Inode().Links == 0) && t.wasMovedOrRemoved(n, fresh, came)
 }
 
 // mayExist reports whether a name that a misnamed directory lacks may be at the path which the

@@ -26,7 +26,7 @@ type openInode struct {
 	draft *draft        // nil unless somebody has it open for writing
 }
 
-// Open asks the leader, so that it sees all that was closed before on any host.
+// Open goes by the leader's present answer, so that it sees all that was closed before on any host.
 func (t *FS) Open(cancel <-chan struct{}, in *gofuse.OpenIn, out *gofuse.OpenOut) gofuse.Status {
 	n := t.nodes.get(in.NodeId)
 	ctx := t.Req.Context(cancel, in.Pid)
@@ -46,13 +46,13 @@ func (t *FS) OpenToWrite(cancel <-chan struct{}, in *gofuse.OpenIn, out *gofuse.
 // open opens a node at its newest version. If the node cannot show that, or has lost its name, the
 // thread is sent back to look the path up again. One that comes back takes what it finds.
 func (t *FS) open(ctx context.Context, n *node, by *gofuse.Caller, flags uint32) (*openFile, openfile.Reason, gofuse.Status) {
-	back := t.Retries.Arrived(by.Pid, n.path(), n.id)
+	back, came := t.Retries.Arrived(by.Pid, n.path(), n.id), time.Now()
 	stat := t.Leader.Stat
 	if n.back && kernel.Writes(flags) && !back { // else its version was checked when the thread was sent back
 		stat = t.Leader.StatToWrite
 	}
 	e, err := stat(ctx, n.inode)
-	if err == nil && !back && t.hasLostName(n, e) {
+	if err == nil && !back && t.hasLostName(n, e, came) {
 		err = errs.Stale
 	}
 	if err == nil && kernel.Writes(flags) && flags&syscall.O_TRUNC == 0 {
@@ -74,8 +74,8 @@ func (t *FS) open(ctx context.Context, n *node, by *gofuse.Caller, flags uint32)
 }
 
 // hasLostName is wasMovedOrRemoved for a file, which under write-back may have left the tree for its object.
-func (t *FS) hasLostName(n *node, e *client.Entry) bool {
-	return t.wasMovedOrRemoved(n, e) || n.back && e.Inode().Links == 0
+func (t *FS) hasLostName(n *node, e *client.Entry, came time.Time) bool {
+	return t.wasMovedOrRemoved(n, e, came) || n.back && e.Inode().Links == 0
 }
 
 // enter counts an open of a node, whose newest version e has. It is errs.Stale if lookups have to
