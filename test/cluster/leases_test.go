@@ -107,33 +107,50 @@ type leasing struct {
 func TestLeasesShowNoStaleFile(t *testing.T) {
 	testenv.Require(t, testenv.Fuse)
 	l := startLeasing(t)
-	for _, c := range []struct {
-		name  string
-		long  bool
-		fault func(context.Context, *Process) (hosts.Heal, error)
+	faults := []struct {
+		name   string
+		long   bool
+		inject func(context.Context, *Process) (hosts.Heal, error)
 	}{
-		{"healthy", false, func(context.Context, *Process) (hosts.Heal, error) {
+		{"healthy", true, func(context.Context, *Process) (hosts.Heal, error) {
 			return func(context.Context) error { return nil }, nil
 		}},
 		{"paused", true, func(context.Context, *Process) (hosts.Heal, error) {
 			return func(context.Context) error { return l.reader.Resume() }, l.reader.Pause()
 		}},
 		{"cut off", false, func(ctx context.Context, _ *Process) (hosts.Heal, error) { return l.net.Isolate(ctx, l.reader.Name) }},
-		{"cut off during an election", false, func(ctx context.Context, leader *Process) (hosts.Heal, error) {
-			heal, err := l.net.Isolate(ctx, l.reader.Name)
-			return func(ctx context.Context) error { return errors.Join(heal(ctx), leader.Launch(ctx)) }, errors.Join(err, leader.Terminate(waitTimeout))
-		}},
+		{"cut off during an election", false, l.isolateAndElect},
 		{"with a deposed leader", true, func(ctx context.Context, leader *Process) (hosts.Heal, error) {
 			return l.net.Part(ctx, leader.Name, l.reader.Name)
 		}},
-	} {
-		t.Run(c.name, func(t *testing.T) {
-			if c.long {
+	}
+	for _, f := range faults { // later the root would be contended
+		must.OK(t, os.Mkdir(in(l.writer, "scratch/"+f.name), 0o755))
+	}
+	for _, f := range faults {
+		t.Run(f.name, func(t *testing.T) {
+			if f.long {
 				testmode.Long(t)
 			}
-			l.round(t, c.name, c.fault)
+			l.round(t, f.name, f.inject)
 		})
 	}
+}
+
+// isolateAndElect has the leader hand over, which is much faster than the end of the reader's leases.
+func (l *leasing) isolateAndElect(ctx context.Context, leader *Process) (hosts.Heal, error) {
+	heal, err := l.net.Isolate(ctx, l.reader.Name)
+	if err != nil {
+		return nil, err
+	}
+	var stopping errgroup.Group
+	stopping.Go(func() error { return leader.Terminate(waitTimeout) })
+	if !must.Poll(func() bool {
+		return slices.ContainsFunc(l.Followers(leader), func(p *Process) bool { return p.Leads(ctx) })
+	}) {
+		return nil, errors.Join(errors.New("no other master leads"), stopping.Wait())
+	}
+	return func(ctx context.Context) error { return errors.Join(heal(ctx), stopping.Wait(), leader.Launch(ctx)) }, nil
 }
 
 func startLeasing(t *testing.T) *leasing {
@@ -165,12 +182,15 @@ func (l *leasing) round(t *testing.T, name string, fault func(context.Context, *
 	read := func(m *Process, kind string) error {
 		return registers[kind].read(in(m, filepath.Join("scratch", name, kind, "d/f")))
 	}
-	must.Eventually(t, "opens need no call", func() bool {
-		before := lookupsAt(t, leader)
+	quietSince, last := time.Now(), 0.0
+	must.Eventually(t, "opens need no call, also when the kernel has forgotten their names", func() bool {
 		for kind := range leasedChanges {
 			must.OK(t, errors.Join(read(l.reader, kind), read(l.other, kind)))
 		}
-		return lookupsAt(t, leader) == before
+		if n := lookupsAt(t, leader); n != last {
+			quietSince, last = time.Now(), n
+		}
+		return time.Since(quietSince) > 1200*time.Millisecond
 	})
 
 	var readers, writers errgroup.Group
