@@ -2,6 +2,7 @@ package client
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"google.golang.org/grpc"
@@ -25,7 +26,7 @@ const (
 	joinPause = time.Second
 )
 
-// UseLeases has Lookup and Stat answer from a cache, which the leader keeps current: their answers are the same,
+// UseLeases has Lookup, Stat and ReadDir answer from a cache, which the leader keeps current: their answers are the same,
 // and mostly need no call. In return the changes of others wait for this client, for 2 s if it is paused or cut
 // off. It is for mounts.
 func (t *Trees) UseLeases() {
@@ -34,7 +35,7 @@ func (t *Trees) UseLeases() {
 	}
 }
 
-// cached returns a copy of an entry from the cache, which may be nil. It is as recent as a new answer.
+// cached returns a copy of an entry from the cache, which may be nil, that counts as asked for at a time.
 func cached(e *Entry, asked time.Time) *Entry {
 	if e == nil {
 		return nil
@@ -63,6 +64,36 @@ func (t *Trees) learn(asked dirlease.Request, r *api.TreeLookupRequest, reply *a
 	if reply.GetLeased() {
 		t.leases.PutName(asked, r.GetInode(), string(reply.GetDir()), string(r.GetName()), reply.GetEntry().GetAttr().GetInode().GetNumber())
 	}
+}
+
+// learnPage enters the page of a leased directory that follows a cursor.
+func (t *Trees) learnPage(asked dirlease.Request, dir uint64, cursor string, reply *api.TreeReadDirReply, page DirPage) {
+	if cursor == "" && page.Cursor == "" {
+		whole := dirlease.Listing[*Entry]{Names: slices.Clone(page.Names), Items: make([]dirlease.Item[*Entry], len(page.Entries))}
+		for i, e := range page.Entries {
+			whole.Items[i] = dirlease.Item[*Entry]{Value: cached(e, e.Asked), Inode: e.Inode().Number, Path: e.Path, Lease: reply.GetEntries()[i].GetLease()}
+		}
+		t.leases.PutListing(asked, dir, string(reply.GetLeased()), whole)
+	}
+	t.leases.PutPage(asked, dir, string(reply.GetLeased()), cursor, page.Cursor, page.Names)
+}
+
+// cachedPage returns all of a directory.
+func (t *Trees) cachedPage(dir uint64) (page DirPage, ok bool) {
+	now := time.Now()
+	whole := t.leases.Listing(dir)
+	if whole == nil {
+		return page, false
+	}
+	for _, item := range whole.Items {
+		asked := now
+		if item.Lease == 0 {
+			asked = item.Value.Asked
+		}
+		page.Entries = append(page.Entries, cached(item.Value, asked))
+	}
+	page.Names = slices.Clone(whole.Names)
+	return page, true
 }
 
 // beginChange drops the cached answers that an operation concerns.

@@ -136,8 +136,12 @@ type DirPage struct {
 	Cursor  string   // for the next page; empty after the last one
 }
 
-// ReadDir returns the page of a directory that follows a cursor; the first one for "".
+// ReadDir returns the page of a directory that follows a cursor; the first one for "". With UseLeases the names are
+// the present ones, while the attributes of each entry are as old as its Asked says.
 func (t *Trees) ReadDir(ctx context.Context, inode uint64, cursor string) (page DirPage, err error) {
+	if page, ok := t.cachedPage(inode); ok && cursor == "" {
+		return page, nil
+	}
 	err = t.ask(ctx, "list", func(ctx context.Context, trees api.TreeServiceClient) error {
 		asked, request := time.Now(), t.leases.Ask()
 		reply, err := trees.ReadDir(ctx, &api.TreeReadDirRequest{Inode: inode, After: []byte(cursor), Holder: request.Holder})
@@ -148,7 +152,7 @@ func (t *Trees) ReadDir(ctx context.Context, inode uint64, cursor string) (page 
 			page.Names, page.Entries = append(page.Names, string(reply.GetNames()[i])), append(page.Entries, e)
 		}
 		if len(reply.GetLeased()) > 0 && err == nil {
-			t.leases.PutPage(request, inode, string(reply.GetLeased()), cursor, page.Cursor, page.Names)
+			t.learnPage(request, inode, cursor, reply, page)
 		}
 		return err
 	})

@@ -15,7 +15,7 @@ import (
 type Effects struct {
 	// Dirs may get other names or attributes.
 	Dirs []string
-	// Files are inodes that may change, and Parents the directories of those that are leasable now.
+	// Files are inodes that may change, wherever they are by then, and Parents the directories of those that are leasable now.
 	Files   []uint64
 	Parents []string
 	// Trees may be moved or removed with all that is below them, and Removed only if they are empty. Closed may get

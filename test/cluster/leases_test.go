@@ -51,6 +51,17 @@ func (r *register) read(path string) error {
 	return nil
 }
 
+// list records whether the directory of a file has it.
+func (r *register) list(path string) error {
+	from := time.Since(r.began)
+	all, err := os.ReadDir(filepath.Dir(path))
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	r.enter(porcupine.Operation{Output: len(all) > 0, Call: int64(from), Metadata: path})
+	return nil
+}
+
 func (r *register) enter(call porcupine.Operation) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -77,7 +88,7 @@ func (r *register) isLinearizable() bool {
 			if written != nil {
 				return true, written
 			}
-			return read == state, state
+			return read == state || read == (state != ""), state
 		},
 	}, r.calls, waitTimeout) == porcupine.Ok
 }
@@ -180,7 +191,11 @@ func (l *leasing) round(t *testing.T, name string, fault func(context.Context, *
 		}
 	}
 	read := func(m *Process, kind string) error {
-		return registers[kind].read(in(m, filepath.Join("scratch", name, kind, "d/f")))
+		path := in(m, filepath.Join("scratch", name, kind, "d/f"))
+		if kind == "move above" { // an open directory is listed wherever it is
+			return registers[kind].read(path)
+		}
+		return errors.Join(registers[kind].list(path), registers[kind].read(path))
 	}
 	quietSince, last := time.Now(), 0.0
 	must.Eventually(t, "opens need no call, also when the kernel has forgotten their names", func() bool {

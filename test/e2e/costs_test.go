@@ -30,7 +30,8 @@ const (
 func (s *site) calls() costs {
 	master, all := s.up.role("master-0"), costs{}
 	for method, kind := range map[string]string{
-		"TreeService/Lookup": lookups, "NamespaceService/Stat": lookups, "TreeService/Change": changes,
+		"TreeService/Lookup": lookups, "TreeService/ReadDir": lookups, "NamespaceService/Stat": lookups,
+		"TreeService/Change":    changes,
 		"SegmentService/Commit": commits, "SegmentService/Extents": extents,
 	} {
 		for _, transport := range []string{"in-process", "pooled", "plain"} {

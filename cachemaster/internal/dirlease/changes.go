@@ -4,20 +4,12 @@ import (
 	"context"
 	"slices"
 
+	"millrace/cachemaster/tree"
 	"millrace/internal/changes"
 )
 
-// Scope is what a change may outdate.
-type Scope struct {
-	// Dirs are directories whose names or attributes change.
-	Dirs []string
-	// Files are inodes that change, wherever they are by then. Parents are the directories in which they are leased now.
-	Files   []uint64
-	Parents []string
-	// Trees may be moved or removed with all that is below them, and Removed only if they are empty. The modes of
-	// Closed may come to hide what is below them.
-	Trees, Removed, Closed []string
-}
+// Scope is what a change may outdate, by paths in the namespace.
+type Scope tree.Effects
 
 func (s *Scope) isEmpty() bool { return len(s.Dirs)+len(s.Files)+len(s.Trees) == 0 }
 

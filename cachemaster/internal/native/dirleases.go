@@ -115,8 +115,8 @@ func setLease(e *api.Entry, holder, dir uint64) {
 	}
 }
 
-// isCurrent reports whether the trees still have n as it is.
-func isCurrent(t *tree.Tx, n tree.Inode) bool {
+// isUnchanged reports whether the trees still have n as it is.
+func isUnchanged(t *tree.Tx, n tree.Inode) bool {
 	now, err := t.Inode(n.ID)
 	return err == nil && proto.Equal(now.TreeInode, n.TreeInode)
 }

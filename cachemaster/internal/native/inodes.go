@@ -116,6 +116,7 @@ func (s *Server) ReadDir(ctx context.Context, r *api.TreeReadDirRequest) (*api.T
 	var dir found
 	var children []tree.Inode
 	var keys []string
+	leased := make(map[uint64]bool) // the files
 	reply := &api.TreeReadDirReply{}
 	err := s.read(ctx, func(t *tree.Tx) (err error) {
 		if dir, err = s.find(ctx, t, r.GetInode()); err != nil {
@@ -129,7 +130,9 @@ func (s *Server) ReadDir(ctx context.Context, r *api.TreeReadDirRequest) (*api.T
 				reply.Cursor = []byte(keys[pageSize-1])
 				break
 			}
-			n.Etag = ""
+			if n.Etag = ""; len(reply.GetLeased()) > 0 && !n.IsDir() {
+				leased[n.ID] = s.grant(ctx, t, r.GetHolder(), found{n, dir.mount, ufs.Join(dir.path, key)}) != 0
+			}
 			keys, children = append(keys, key), append(children, n)
 		}
 		return nil
@@ -143,7 +146,9 @@ func (s *Server) ReadDir(ctx context.Context, r *api.TreeReadDirRequest) (*api.T
 		name := strings.TrimSuffix(keys[i], "/")
 		if p := ufs.Join(dir.path, name); rights.Sees(absolute(dir.mount, p), children[i].IsDir()) {
 			var e *api.Entry
-			e, err = s.entry(ctx, dir.mount, children[i], p, false)
+			if e, err = s.entry(ctx, dir.mount, children[i], p, false); err == nil && leased[children[i].ID] {
+				e.Lease = dir.ID
+			}
 			reply.Entries, reply.Names = append(reply.Entries, e), append(reply.Names, []byte(name))
 		}
 	}
@@ -225,7 +230,7 @@ func (s *Server) changeReply(ctx context.Context, op *api.TreeOp, c *check, resu
 		var hidden error
 		if p, hidden = pathFor(t, m, inodeOf(result), c.rights, access.Read); hidden != nil {
 			p = "" // it was moved meanwhile, or only others see its remaining names
-		} else if op.GetHolder() != 0 && isCurrent(t, inodeOf(result)) {
+		} else if op.GetHolder() != 0 && isUnchanged(t, inodeOf(result)) {
 			lease = s.grant(ctx, t, op.GetHolder(), found{inodeOf(result), m, p})
 		}
 		return nil

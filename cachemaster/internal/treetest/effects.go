@@ -46,16 +46,16 @@ func cacheables(t *tree.Tx, volume uint64) map[string]cacheable {
 		a := n.Attr()
 		inode := *a.Inode
 		a.Inode = nil
-		answer := fmt.Sprintf("%v %v %d %d", *a, inode, n.GetSize(), n.GetMtimeNs())
+		answer := []any{*a, inode, n.GetSize(), n.GetMtimeNs()}
 		for key, child := range t.Children(n.ID, "") {
-			answer += fmt.Sprint(" ", key, child.ID)
+			answer = append(answer, key, child.ID)
 			visit(p, ufs.Join(p, strings.TrimSuffix(key, "/")), child)
 		}
 		if n.IsDir() {
 			dir = p
 		}
 		if t.Leasable(n, p) {
-			all[p] = cacheable{dir, answer}
+			all[p] = cacheable{dir, fmt.Sprint(answer)}
 		}
 	}
 	visit("", "", t.At(volume, ""))

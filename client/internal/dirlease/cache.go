@@ -1,6 +1,6 @@
 // Package dirlease is a mount's cache of the leader's answers about trees, under read leases on their directories.
-// It has the answers (cache.go), learns from the mount's own changes (changes.go), and keeps the holder's side of
-// the renewals (holder.go). It makes no call itself.
+// It has the answers (cache.go, listings.go), learns from the mount's own changes (changes.go), and keeps the
+// holder's side of the renewals (holder.go). It makes no call itself.
 //
 // Invariants:
 //   - It gives the answer that the leader would give, or none.
@@ -46,10 +46,11 @@ type Cache[V any] struct {
 	mu sync.Mutex
 	holder
 	marks
-	dirs   map[uint64]*directory
-	byPath map[string]*directory
-	items  map[uint64]*Item[V]
-	bytes  int
+	dirs     map[uint64]*directory
+	byPath   map[string]*directory
+	items    map[uint64]*Item[V]
+	listings map[uint64]*Listing[V]
+	bytes    int
 }
 
 type directory struct {
@@ -162,26 +163,6 @@ func (c *Cache[V]) PutName(r Request, dir uint64, dirPath, name string, inode ui
 	}
 }
 
-// PutPage enters the names of a leased directory that follow a cursor, which is empty for the first ones. So is
-// next for the last ones.
-func (c *Cache[V]) PutPage(r Request, dir uint64, dirPath, cursor, next string, names []string) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	d := c.leased(r, dir, dirPath)
-	if d == nil || d.complete || cursor != "" && cursor != d.cursor || !c.isQuiet(r, ofInode(dir)) {
-		return
-	}
-	if d.cursor = next; cursor == "" {
-		d.listing = r
-	}
-	for _, name := range names {
-		if _, known := d.names[name]; !known {
-			c.setName(d, name, unknown)
-		}
-	}
-	d.complete = next == "" && c.isQuiet(d.listing, ofInode(dir))
-}
-
 // leased returns a directory that an answer has said to be leased; nil if that is not so any more.
 func (c *Cache[V]) leased(r Request, inode uint64, p string) *directory {
 	if c.bytes > maxBytes {
@@ -234,11 +215,13 @@ func (c *Cache[V]) recall(inode uint64) {
 		c.setName(d, name, missing)
 	}
 	c.dropItem(inode)
+	c.dropListing(inode)
 	delete(c.dirs, inode)
 	delete(c.byPath, d.path)
 	c.bytes -= dirBytes + len(d.path)
 }
 
 func (c *Cache[V]) dropAll() {
-	c.dirs, c.byPath, c.items, c.bytes = make(map[uint64]*directory), make(map[string]*directory), make(map[uint64]*Item[V]), 0
+	c.dirs, c.byPath = make(map[uint64]*directory), make(map[string]*directory)
+	c.items, c.listings, c.bytes = make(map[uint64]*Item[V]), make(map[uint64]*Listing[V]), 0
 }

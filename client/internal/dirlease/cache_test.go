@@ -167,6 +167,28 @@ func TestOnlyAWholeListingCompletes(t *testing.T) {
 	}
 }
 
+func TestListingLastsUntilAChange(t *testing.T) {
+	const sub = 12
+	whole := Listing[string]{Names: []string{"f", "sub"}, Items: []Item[string]{item("/d/f", file), {Inode: sub}}}
+	for name, c := range map[string]struct {
+		change func(*rig)
+		stays  bool
+	}{
+		"elsewhere": {func(r *rig) { r.Change(0, Name{Dir: sub, Name: "f"}).End(Item[string]{}) }, true},
+		"commit":    {func(r *rig) { r.Change(file).End(item("/d/f", file)) }, false},
+		"create":    {func(r *rig) { r.Change(0, Name{Dir: dir, Name: "g"}) }, false},
+		"expiry":    {func(r *rig) { r.now = r.now.Add(term) }, false},
+		"recall":    {func(r *rig) { r.renew(dir) }, false},
+		"scan":      {func(r *rig) { r.renew(dir); r.PutListing(r.Ask(), dir, "/d", whole) }, false},
+	} {
+		r := newRig(t)
+		r.PutListing(r.Ask(), dir, "/d", whole)
+		if c.change(r); (r.Listing(dir) != nil) != c.stays {
+			t.Errorf("%s: want it to stay: %v", name, c.stays)
+		}
+	}
+}
+
 func TestUsesAreReportedOnce(t *testing.T) {
 	r := newRig(t)
 	r.shows(everything)
