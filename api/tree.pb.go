@@ -1085,8 +1085,9 @@ func (x *AcquireReply) GetSession() uint64 {
 type RenewRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Session       uint64                 `protobuf:"varint,1,opt,name=session,proto3" json:"session,omitempty"`
-	Open          []uint64               `protobuf:"varint,2,rep,packed,name=open,proto3" json:"open,omitempty"` // the inodes and contents that must outlive their removal
-	Disk          *DiskReport            `protobuf:"bytes,3,opt,name=disk,proto3" json:"disk,omitempty"`         // of a worker
+	Open          []uint64               `protobuf:"varint,2,rep,packed,name=open,proto3" json:"open,omitempty"`   // the inodes and contents that must outlive their removal
+	Disk          *DiskReport            `protobuf:"bytes,3,opt,name=disk,proto3" json:"disk,omitempty"`           // of a worker
+	Takeover      uint64                 `protobuf:"fixed64,4,opt,name=takeover,proto3" json:"takeover,omitempty"` // of the last reply, since which the client has dropped all its read leases
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1142,11 +1143,19 @@ func (x *RenewRequest) GetDisk() *DiskReport {
 	return nil
 }
 
+func (x *RenewRequest) GetTakeover() uint64 {
+	if x != nil {
+		return x.Takeover
+	}
+	return 0
+}
+
 type RenewReply struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
 	Expired     bool                   `protobuf:"varint,1,opt,name=expired,proto3" json:"expired,omitempty"`
 	Truncations []*PendingTruncation   `protobuf:"bytes,7,rep,name=truncations,proto3" json:"truncations,omitempty"`
 	Recording   bool                   `protobuf:"varint,8,opt,name=recording,proto3" json:"recording,omitempty"` // as in DraftReply
+	Takeover    uint64                 `protobuf:"fixed64,11,opt,name=takeover,proto3" json:"takeover,omitempty"` // a new leader holds changes back for the read leases that this client may have
 	// The others are for workers.
 	Tombstones     []uint64 `protobuf:"varint,2,rep,packed,name=tombstones,proto3" json:"tombstones,omitempty"`                         // replicas that it is to delete
 	Silent         []string `protobuf:"bytes,3,rep,name=silent,proto3" json:"silent,omitempty"`                                         // workers that it is not to wait for
@@ -1208,6 +1217,13 @@ func (x *RenewReply) GetRecording() bool {
 		return x.Recording
 	}
 	return false
+}
+
+func (x *RenewReply) GetTakeover() uint64 {
+	if x != nil {
+		return x.Takeover
+	}
+	return 0
 }
 
 func (x *RenewReply) GetTombstones() []uint64 {
@@ -2222,16 +2238,18 @@ const file_tree_proto_rawDesc = "" +
 	"\x06worker\x18\x01 \x01(\tR\x06worker\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\fR\x04name\"(\n" +
 	"\fAcquireReply\x12\x18\n" +
-	"\asession\x18\x01 \x01(\x04R\asession\"i\n" +
+	"\asession\x18\x01 \x01(\x04R\asession\"\x85\x01\n" +
 	"\fRenewRequest\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x12\n" +
 	"\x04open\x18\x02 \x03(\x04R\x04open\x12+\n" +
-	"\x04disk\x18\x03 \x01(\v2\x17.millrace.v1.DiskReportR\x04disk\"\xde\x02\n" +
+	"\x04disk\x18\x03 \x01(\v2\x17.millrace.v1.DiskReportR\x04disk\x12\x1a\n" +
+	"\btakeover\x18\x04 \x01(\x06R\btakeover\"\xfa\x02\n" +
 	"\n" +
 	"RenewReply\x12\x18\n" +
 	"\aexpired\x18\x01 \x01(\bR\aexpired\x12@\n" +
 	"\vtruncations\x18\a \x03(\v2\x1e.millrace.v1.PendingTruncationR\vtruncations\x12\x1c\n" +
-	"\trecording\x18\b \x01(\bR\trecording\x12\x1e\n" +
+	"\trecording\x18\b \x01(\bR\trecording\x12\x1a\n" +
+	"\btakeover\x18\v \x01(\x06R\btakeover\x12\x1e\n" +
 	"\n" +
 	"tombstones\x18\x02 \x03(\x04R\n" +
 	"tombstones\x12\x16\n" +

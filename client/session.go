@@ -89,7 +89,12 @@ func (t *Trees) renewIfUsed(ctx context.Context) {
 
 func (t *Trees) renew(ctx context.Context) error {
 	return t.session.Renew(ctx, func(ctx context.Context, cc *grpc.ClientConn, id uint64) (bool, error) {
-		reply, err := api.NewSessionServiceClient(cc).Renew(ctx, &api.RenewRequest{Session: id, Open: t.open.list()})
+		sessions := api.NewSessionServiceClient(cc)
+		reply, err := sessions.Renew(ctx, &api.RenewRequest{Session: id, Open: t.open.list()})
+		if token := reply.GetTakeover(); token != 0 {
+			t.leases.Leave()
+			reply, err = sessions.Renew(ctx, &api.RenewRequest{Session: id, Open: t.open.list(), Takeover: token})
+		}
 		t.c.writers.noteRecording(reply.GetRecording())
 		t.reviewTruncations(reply.GetTruncations())
 		return reply.GetExpired(), err

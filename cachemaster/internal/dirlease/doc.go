@@ -12,6 +12,6 @@
 //   - The holder that makes a change keeps its leases, except below a directory that moves or closes. It has
 //     dropped the answers that its change concerns.
 //   - A renewal brings all recalls that came before it, and the next renewal confirms them.
-//   - A new leader proposes no change until the leases of earlier ones have expired.
+//   - A new leader proposes no change until the leases of earlier ones are dropped or have expired (takeover.go).
 //   - A change waits with no lock of the table or the trees held, and only for its own directories.
 package dirlease

@@ -191,28 +191,3 @@ func (t *Table) AwaitRevoked(ctx context.Context) error {
 	}
 	return t.awaitTakeover(ctx)
 }
-
-// Reset forgets all holders, when this master begins or ends to lead. earlier says that leases of earlier terms
-// may be in use.
-func (t *Table) Reset(earlier bool) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	for _, h := range t.holders {
-		t.end(h)
-	}
-	if t.takeover = (time.Time{}); earlier {
-		t.takeover = t.clock.Now().Add(Term)
-	}
-}
-
-func (t *Table) awaitTakeover(ctx context.Context) error {
-	for {
-		t.mu.Lock()
-		left := t.takeover.Sub(t.clock.Now())
-		if t.mu.Unlock(); left <= 0 {
-			return nil
-		} else if err := await.Sleep(ctx, t.clock, left); err != nil {
-			return errs.Wrap(err, "wait for the leases of the last leader", "")
-		}
-	}
-}

@@ -36,7 +36,7 @@ type Table struct {
 	dirs      btree.Map[string, *directory] // by keyOf
 	contended *simplelru.LRU[string, time.Time]
 	pending   pending
-	takeover  time.Time // when the leases of earlier leaders have expired
+	takeover  takeover
 	figures   Figures
 }
 

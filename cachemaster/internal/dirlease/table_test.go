@@ -202,12 +202,20 @@ func TestUncertainChangeBlocksGrantsUntilALaterOneIsCommitted(t *testing.T) {
 func TestNewLeaderWaitsForEarlierLeases(t *testing.T) {
 	run(t, func(r rig) {
 		id := r.join(false, "/a")
-		r.Reset(true)
+		r.Reset(7, 8)
 		r.grants(id, false, "/a")
 		r.takes(0, r.Begin(0, Scope{}).Await)
+		earlier := r.CheckIn(7, 0)
+		r.CheckIn(7, earlier) // and the other client is silent
 		r.takes(Term, r.Begin(0, Scope{Files: []uint64{9}}).Await)
-		r.Reset(false)
-		r.takes(0, r.Begin(0, Scope{Files: []uint64{9}}).Await)
+
+		r.Reset(7)
+		token := r.CheckIn(7, earlier)
+		if token == 0 || r.CheckIn(8, 0) != 0 {
+			r.t.Error("the answer to an earlier leader counts, or a new client is asked")
+		}
+		time.AfterFunc(Term/4, func() { r.CheckIn(7, token) })
+		r.takes(Term/4, r.Begin(0, Scope{Files: []uint64{9}}).Await)
 	})
 }
 

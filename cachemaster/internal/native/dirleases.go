@@ -68,12 +68,14 @@ func (s *Service) useLeases(ctx context.Context) error {
 
 // TakeOver is for a new leader, before it serves. Every holder has a session that outlasts its leases.
 func (s *Service) TakeOver() {
-	earlier := s.Raft.State().Uses(feature.Leases)
-	_ = s.Store.Trees(func(t *tree.Tx) error { // damage stops this master
-		earlier = earlier && slices.ContainsFunc(t.Sessions(), func(id uint64) bool { return t.Session(id).GetWorker() == "" })
-		return nil
-	})
-	s.DirLeases.Reset(earlier)
+	var clients []uint64
+	if s.Raft.State().Uses(feature.Leases) {
+		_ = s.Store.Trees(func(t *tree.Tx) error { // damage stops this master
+			clients = slices.DeleteFunc(t.Sessions(), func(id uint64) bool { return t.Session(id).GetWorker() != "" })
+			return nil
+		})
+	}
+	s.DirLeases.Reset(clients...)
 }
 
 // grant returns the directory under whose lease a holder may cache an answer about f; 0 if it may not.

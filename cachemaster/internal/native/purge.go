@@ -27,7 +27,7 @@ const (
 // This master leads.
 func (s *Service) Run(ctx context.Context) {
 	defer s.leases.forget()
-	defer s.DirLeases.Reset(false)
+	defer s.DirLeases.Reset()
 	defer s.use.setCensus(nil)
 	var past ticks
 	for failing := false; await.Sleep(ctx, s.Clock, session.RenewEvery) == nil; {

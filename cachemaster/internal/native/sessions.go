@@ -139,7 +139,7 @@ func (s *Server) Renew(ctx context.Context, r *api.RenewRequest) (*api.RenewRepl
 			return nil
 		}
 		s.leases.renew(t, id, r.GetOpen())
-		reply.Truncations = t.TruncationsOf(id)
+		reply.Truncations, reply.Takeover = t.TruncationsOf(id), s.DirLeases.CheckIn(id, r.GetTakeover())
 		if worker := t.Session(id).GetWorker(); worker != "" {
 			reply.Tombstones = t.Tombstones(worker, maxTombstones)
 			s.use.noteDrafts(r.GetDisk().GetWriting(), s.Clock.Now())
