@@ -128,6 +128,9 @@ func nativeTimes(s *site) {
 	f := s.create("f", "text")
 	s.ok(errors.Join(os.Chtimes(s.path("f"), atime, mtime), f.Chown(12, 34), f.Chmod(0o640), f.Close()))
 	s.sh(`test "$(stat -c '%.9X %.9Y %a %u:%g' f "$1" | uniq)" = '1000000000.123456789 1500000000.987654321 640 12:34'`, s.elsewhere("f"))
+	f = s.create("given", "text") // a chown to the owner that its mount knows is not dropped
+	s.ok(errors.Join(os.Chown(s.elsewhere("given"), 12, 34), f.Chown(os.Getuid(), os.Getgid()), f.Close()))
+	s.sh(`test "$(stat --cached=never -c %u:%g given "$1" | uniq)" = "$(id -u):$(id -g)"`, s.elsewhere("given"))
 	s.sh(`touch -d @1600000000 .; echo more >> f; test "$(stat -c %Y .)" = 1600000000; test f -nt .
 		touch g; test "$(stat -c %Y .)" -gt 1600000000`)
 }

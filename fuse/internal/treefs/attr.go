@@ -1,6 +1,7 @@
 package treefs
 
 import (
+	"syscall"
 	"time"
 
 	gofuse "github.com/hanwen/go-fuse/v2/fuse"
@@ -30,7 +31,7 @@ func (t *FS) setAttr(n *node, in *gofuse.SetAttrIn, out *gofuse.AttrOut) gofuse.
 	switch later := n.setLater(change); {
 	case resized && change.IsZero() && e == nil:
 		e, err = t.Leader.Stat(t.Req.Life, n.inode)
-	case resized && change.IsZero(), later && e != nil && change.Mode == nil && change.UID == nil && change.GID == nil:
+	case resized && change.IsZero(), later && e != nil && change.Mode == nil && t.keepsOwner(n, change):
 	default:
 		e, err = t.Changing(in.Pid).SetAttr(t.Req.Life, n.mount, n.inode, change, client.XattrsAny)
 		t.did(e)
@@ -41,6 +42,22 @@ func (t *FS) setAttr(n *node, in *gofuse.SetAttrIn, out *gofuse.AttrOut) gofuse.
 	t.fillAttr(&out.Attr, n, e)
 	out.SetTimeout(t.answers.give(n, e))
 	return gofuse.OK
+}
+
+// keepsOwner reports whether a change names no owner, or the present one. tar names that for each file, and under
+// a lease this needs no call.
+func (t *FS) keepsOwner(n *node, c client.AttrChange) bool {
+	same := func(a *client.Attr) bool {
+		return a.Mode&(syscall.S_ISUID|syscall.S_ISGID) == 0 &&
+			(c.UID == nil || a.Has(attr.UnsetUID) && a.UID == *c.UID) && (c.GID == nil || a.Has(attr.UnsetGID) && a.GID == *c.GID)
+	}
+	if c.UID == nil && c.GID == nil {
+		return true
+	} else if !same(n.known().Attr) {
+		return false
+	}
+	e, err := t.Leader.Stat(t.Req.Life, n.inode)
+	return err == nil && same(e.Attr)
 }
 
 // setLater has the commit that is due set the times of a change. It reports whether one is due.
