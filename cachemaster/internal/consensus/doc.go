@@ -8,7 +8,7 @@
 //   - While its disk hangs or fails, a node commits nothing. Unless it is the only voter, it knows no
 //     leader and has no connection to the others (disk.go).
 //   - The log is bounded by SnapshotEntries, TrailingEntries and two snapshots. Both
-//     numbers grow with a large state (snapshots.go).
+//     numbers grow with a large state, but not beyond its size in bytes (snapshots.go).
 //   - Entries, term, vote, snapshots and the origin have checksums, which earlier releases ignore.
 //     What does not match is never returned, applied or sent; the error is a damage.Error.
 //   - Only nodes of one generation connect to each other (see Origin).

@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"syscall"
 
 	"github.com/hashicorp/raft"
@@ -32,6 +33,8 @@ type raftLog struct {
 	failOnce sync.Once
 	failed   chan struct{}
 	failure  error // set before failed is closed
+
+	entries, bytes atomic.Uint64 // that StoreLogs was given
 }
 
 var (
@@ -113,8 +116,14 @@ func (l *raftLog) StoreLog(entry *raft.Log) error { return l.StoreLogs([]*raft.L
 
 // StoreLogs implements raft.LogStore.
 func (l *raftLog) StoreLogs(entries []*raft.Log) error {
+	for _, entry := range entries {
+		l.entries.Add(1)
+		l.bytes.Add(uint64(len(entry.Data)))
+	}
 	return l.write(func() error { return l.BoltStore.StoreLogs(entries) })
 }
+
+func (l *raftLog) volume() volume { return volume{l.entries.Load(), l.bytes.Load()} }
 
 // DeleteRange implements raft.LogStore.
 func (l *raftLog) DeleteRange(first, last uint64) error {

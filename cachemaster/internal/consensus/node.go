@@ -80,6 +80,8 @@ type Node struct {
 	conf  *raft.Config
 	raft  *raft.Raft // nil before Start
 
+	growth growth // of the log; for paceSnapshots alone
+
 	locations   atomic.Pointer[Locations]
 	disk        *diskprobe.Monitor
 	suspended   atomic.Bool

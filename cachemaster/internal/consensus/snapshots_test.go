@@ -30,3 +30,24 @@ func TestSnapshotsFollowTheSizeOfTheState(t *testing.T) {
 		}
 	}
 }
+
+func TestLargeEntriesShortenTheLog(t *testing.T) {
+	t.Parallel()
+	const state, each = 1 << 30, 1000
+	var g growth
+	var now volume
+	for _, c := range []struct{ entries, size, between, trailing uint64 }{
+		{2_000_000, 100, 1 << 17, 1 << 20},
+		{100_000, 16 << 10, 1 << 16, 1 << 16},
+		{2_000_000, 100, 1 << 17, 1 << 20},
+	} {
+		var between, trailing uint64
+		for range c.entries / each {
+			now = volume{now.entries + each, now.bytes + each*c.size}
+			between, trailing = Config{}.snapshotPace(state, g.fitting(now, state))
+		}
+		if between < c.between || between > c.between*21/20 || trailing < c.trailing || trailing > c.trailing*21/20 || len(g) > 66 {
+			t.Errorf("%+v: %d between, %d trailing, %d volumes", c, between, trailing, len(g))
+		}
+	}
+}
