@@ -74,6 +74,7 @@ type CopiesReply struct {
 	Partial       bool                   `protobuf:"varint,5,opt,name=partial,proto3" json:"partial,omitempty"`                               // the file has more extents
 	EncodedBytes  int64                  `protobuf:"varint,6,opt,name=encoded_bytes,json=encodedBytes,proto3" json:"encoded_bytes,omitempty"` // of bytes
 	SavedBytes    int64                  `protobuf:"varint,7,opt,name=saved_bytes,json=savedBytes,proto3" json:"saved_bytes,omitempty"`       // its share of what its segments save
+	InlineBytes   int64                  `protobuf:"varint,8,opt,name=inline_bytes,json=inlineBytes,proto3" json:"inline_bytes,omitempty"`    // of bytes; no worker has them yet
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -153,6 +154,13 @@ func (x *CopiesReply) GetEncodedBytes() int64 {
 func (x *CopiesReply) GetSavedBytes() int64 {
 	if x != nil {
 		return x.SavedBytes
+	}
+	return 0
+}
+
+func (x *CopiesReply) GetInlineBytes() int64 {
+	if x != nil {
+		return x.InlineBytes
 	}
 	return 0
 }
@@ -745,7 +753,7 @@ const file_fsck_proto_rawDesc = "" +
 	"\n" +
 	"fsck.proto\x12\vmillrace.v1\"#\n" +
 	"\rCopiesRequest\x12\x12\n" +
-	"\x04path\x18\x01 \x01(\fR\x04path\"\xe6\x01\n" +
+	"\x04path\x18\x01 \x01(\fR\x04path\"\x89\x02\n" +
 	"\vCopiesReply\x12\x16\n" +
 	"\x06wanted\x18\x01 \x01(\rR\x06wanted\x12\x16\n" +
 	"\x06usable\x18\x02 \x01(\rR\x06usable\x121\n" +
@@ -754,7 +762,8 @@ const file_fsck_proto_rawDesc = "" +
 	"\apartial\x18\x05 \x01(\bR\apartial\x12#\n" +
 	"\rencoded_bytes\x18\x06 \x01(\x03R\fencodedBytes\x12\x1f\n" +
 	"\vsaved_bytes\x18\a \x01(\x03R\n" +
-	"savedBytes\"\x80\x01\n" +
+	"savedBytes\x12!\n" +
+	"\finline_bytes\x18\b \x01(\x03R\vinlineBytes\"\x80\x01\n" +
 	"\n" +
 	"WorkerCopy\x12\x16\n" +
 	"\x06worker\x18\x01 \x01(\tR\x06worker\x12\x16\n" +

@@ -154,6 +154,7 @@ type VolumeHealth struct {
 	EncodedSegments int64 `protobuf:"varint,13,opt,name=encoded_segments,json=encodedSegments,proto3" json:"encoded_segments,omitempty"`
 	EncodedBytes    int64 `protobuf:"varint,14,opt,name=encoded_bytes,json=encodedBytes,proto3" json:"encoded_bytes,omitempty"` // of live_bytes
 	SavedBytes      int64 `protobuf:"varint,15,opt,name=saved_bytes,json=savedBytes,proto3" json:"saved_bytes,omitempty"`       // that their copies would take more
+	InlineBytes     int64 `protobuf:"varint,16,opt,name=inline_bytes,json=inlineBytes,proto3" json:"inline_bytes,omitempty"`    // of live_bytes; the masters have them
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -289,6 +290,13 @@ func (x *VolumeHealth) GetEncodedBytes() int64 {
 func (x *VolumeHealth) GetSavedBytes() int64 {
 	if x != nil {
 		return x.SavedBytes
+	}
+	return 0
+}
+
+func (x *VolumeHealth) GetInlineBytes() int64 {
+	if x != nil {
+		return x.InlineBytes
 	}
 	return 0
 }
@@ -551,7 +559,7 @@ const file_health_proto_rawDesc = "" +
 	"\x0escrubbed_bytes\x18\x06 \x01(\x03R\rscrubbedBytes\x12)\n" +
 	"\x10damaged_replicas\x18\a \x01(\x03R\x0fdamagedReplicas\x12#\n" +
 	"\rencoded_bytes\x18\b \x01(\x03R\fencodedBytes\x12)\n" +
-	"\x10rebalanced_bytes\x18\t \x01(\x03R\x0frebalancedBytes\"\xa6\x04\n" +
+	"\x10rebalanced_bytes\x18\t \x01(\x03R\x0frebalancedBytes\"\xc9\x04\n" +
 	"\fVolumeHealth\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\fR\x04path\x12\x16\n" +
 	"\x06copies\x18\x02 \x01(\rR\x06copies\x12\x18\n" +
@@ -571,7 +579,8 @@ const file_health_proto_rawDesc = "" +
 	"\x10encoded_segments\x18\r \x01(\x03R\x0fencodedSegments\x12#\n" +
 	"\rencoded_bytes\x18\x0e \x01(\x03R\fencodedBytes\x12\x1f\n" +
 	"\vsaved_bytes\x18\x0f \x01(\x03R\n" +
-	"savedBytes\"\xb4\x02\n" +
+	"savedBytes\x12!\n" +
+	"\finline_bytes\x18\x10 \x01(\x03R\vinlineBytes\"\xb4\x02\n" +
 	"\aBacklog\x12\x12\n" +
 	"\x04keys\x18\x01 \x01(\x03R\x04keys\x12\x14\n" +
 	"\x05bytes\x18\x02 \x01(\x03R\x05bytes\x12\x1b\n" +

@@ -28,6 +28,7 @@ type SegmentPlaces struct {
 	Replicas      []*ReplicaPlace        `protobuf:"bytes,2,rep,name=replicas,proto3" json:"replicas,omitempty"`
 	Quorum        uint32                 `protobuf:"varint,3,opt,name=quorum,proto3" json:"quorum,omitempty"`
 	Encoding      *SegmentEncoding       `protobuf:"bytes,4,opt,name=encoding,proto3" json:"encoding,omitempty"` // the replicas are shards
+	Inline        *InlineBytes           `protobuf:"bytes,5,opt,name=inline,proto3" json:"inline,omitempty"`     // it has no replicas, and this is its only record
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -86,6 +87,13 @@ func (x *SegmentPlaces) GetQuorum() uint32 {
 func (x *SegmentPlaces) GetEncoding() *SegmentEncoding {
 	if x != nil {
 		return x.Encoding
+	}
+	return nil
+}
+
+func (x *SegmentPlaces) GetInline() *InlineBytes {
+	if x != nil {
+		return x.Inline
 	}
 	return nil
 }
@@ -886,6 +894,7 @@ type CompactRequest struct {
 	Volume        uint64                 `protobuf:"varint,2,opt,name=volume,proto3" json:"volume,omitempty"`
 	From          *SegmentPlaces         `protobuf:"bytes,3,opt,name=from,proto3" json:"from,omitempty"`
 	Extents       []*ContentExtent       `protobuf:"bytes,4,rep,name=extents,proto3" json:"extents,omitempty"`
+	Inline        []*SegmentPlaces       `protobuf:"bytes,5,rep,name=inline,proto3" json:"inline,omitempty"` // in place of from
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -944,6 +953,13 @@ func (x *CompactRequest) GetFrom() *SegmentPlaces {
 func (x *CompactRequest) GetExtents() []*ContentExtent {
 	if x != nil {
 		return x.Extents
+	}
+	return nil
+}
+
+func (x *CompactRequest) GetInline() []*SegmentPlaces {
+	if x != nil {
+		return x.Inline
 	}
 	return nil
 }
@@ -1228,12 +1244,13 @@ var File_replica_proto protoreflect.FileDescriptor
 
 const file_replica_proto_rawDesc = "" +
 	"\n" +
-	"\rreplica.proto\x12\vmillrace.v1\x1a\x0ftreestate.proto\"\xb2\x01\n" +
+	"\rreplica.proto\x12\vmillrace.v1\x1a\x0ftreestate.proto\"\xe4\x01\n" +
 	"\rSegmentPlaces\x12\x18\n" +
 	"\asegment\x18\x01 \x01(\x04R\asegment\x125\n" +
 	"\breplicas\x18\x02 \x03(\v2\x19.millrace.v1.ReplicaPlaceR\breplicas\x12\x16\n" +
 	"\x06quorum\x18\x03 \x01(\rR\x06quorum\x128\n" +
-	"\bencoding\x18\x04 \x01(\v2\x1c.millrace.v1.SegmentEncodingR\bencoding\"\xb2\x01\n" +
+	"\bencoding\x18\x04 \x01(\v2\x1c.millrace.v1.SegmentEncodingR\bencoding\x120\n" +
+	"\x06inline\x18\x05 \x01(\v2\x18.millrace.v1.InlineBytesR\x06inline\"\xb2\x01\n" +
 	"\fReplicaPlace\x12\x16\n" +
 	"\x06worker\x18\x01 \x01(\tR\x06worker\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\x04R\x02id\x12\x16\n" +
@@ -1289,12 +1306,13 @@ const file_replica_proto_rawDesc = "" +
 	"\fwith_lengths\x18\x02 \x01(\bR\vwithLengths\"I\n" +
 	"\x11ListReplicasReply\x12\x1a\n" +
 	"\breplicas\x18\x01 \x03(\x04R\breplicas\x12\x18\n" +
-	"\alengths\x18\x02 \x03(\x03R\alengths\"\xa6\x01\n" +
+	"\alengths\x18\x02 \x03(\x03R\alengths\"\xda\x01\n" +
 	"\x0eCompactRequest\x12\x16\n" +
 	"\x06worker\x18\x01 \x01(\tR\x06worker\x12\x16\n" +
 	"\x06volume\x18\x02 \x01(\x04R\x06volume\x12.\n" +
 	"\x04from\x18\x03 \x01(\v2\x1a.millrace.v1.SegmentPlacesR\x04from\x124\n" +
-	"\aextents\x18\x04 \x03(\v2\x1a.millrace.v1.ContentExtentR\aextents\"Z\n" +
+	"\aextents\x18\x04 \x03(\v2\x1a.millrace.v1.ContentExtentR\aextents\x122\n" +
+	"\x06inline\x18\x05 \x03(\v2\x1a.millrace.v1.SegmentPlacesR\x06inline\"Z\n" +
 	"\rContentExtent\x12\x18\n" +
 	"\acontent\x18\x01 \x01(\x04R\acontent\x12/\n" +
 	"\x06extent\x18\x02 \x01(\v2\x17.millrace.v1.TreeExtentR\x06extent\"/\n" +
@@ -1365,39 +1383,42 @@ var file_replica_proto_goTypes = []any{
 	(*EncodeSegmentRequest)(nil), // 17: millrace.v1.EncodeSegmentRequest
 	(*DiskReport)(nil),           // 18: millrace.v1.DiskReport
 	(*SegmentEncoding)(nil),      // 19: millrace.v1.SegmentEncoding
-	(*TreeExtent)(nil),           // 20: millrace.v1.TreeExtent
+	(*InlineBytes)(nil),          // 20: millrace.v1.InlineBytes
+	(*TreeExtent)(nil),           // 21: millrace.v1.TreeExtent
 }
 var file_replica_proto_depIdxs = []int32{
 	1,  // 0: millrace.v1.SegmentPlaces.replicas:type_name -> millrace.v1.ReplicaPlace
 	19, // 1: millrace.v1.SegmentPlaces.encoding:type_name -> millrace.v1.SegmentEncoding
-	20, // 2: millrace.v1.ReadExtentsRequest.extents:type_name -> millrace.v1.TreeExtent
-	0,  // 3: millrace.v1.CopyReplicaRequest.from:type_name -> millrace.v1.SegmentPlaces
-	0,  // 4: millrace.v1.CompactRequest.from:type_name -> millrace.v1.SegmentPlaces
-	15, // 5: millrace.v1.CompactRequest.extents:type_name -> millrace.v1.ContentExtent
-	20, // 6: millrace.v1.ContentExtent.extent:type_name -> millrace.v1.TreeExtent
-	0,  // 7: millrace.v1.EncodeSegmentRequest.from:type_name -> millrace.v1.SegmentPlaces
-	1,  // 8: millrace.v1.EncodeSegmentRequest.to:type_name -> millrace.v1.ReplicaPlace
-	2,  // 9: millrace.v1.ReplicaService.Replicate:input_type -> millrace.v1.ReplicateRequest
-	4,  // 10: millrace.v1.ReplicaService.ReadExtents:input_type -> millrace.v1.ReadExtentsRequest
-	6,  // 11: millrace.v1.ReplicaService.ReadRecords:input_type -> millrace.v1.ReadRecordsRequest
-	8,  // 12: millrace.v1.ReplicaService.CopyReplica:input_type -> millrace.v1.CopyReplicaRequest
-	10, // 13: millrace.v1.ReplicaService.CheckReplica:input_type -> millrace.v1.CheckReplicaRequest
-	12, // 14: millrace.v1.ReplicaService.ListReplicas:input_type -> millrace.v1.ListReplicasRequest
-	14, // 15: millrace.v1.ReplicaService.Compact:input_type -> millrace.v1.CompactRequest
-	17, // 16: millrace.v1.ReplicaService.EncodeSegment:input_type -> millrace.v1.EncodeSegmentRequest
-	3,  // 17: millrace.v1.ReplicaService.Replicate:output_type -> millrace.v1.ReplicateReply
-	5,  // 18: millrace.v1.ReplicaService.ReadExtents:output_type -> millrace.v1.ReadExtentsReply
-	7,  // 19: millrace.v1.ReplicaService.ReadRecords:output_type -> millrace.v1.ReadRecordsReply
-	9,  // 20: millrace.v1.ReplicaService.CopyReplica:output_type -> millrace.v1.CopyReplicaReply
-	11, // 21: millrace.v1.ReplicaService.CheckReplica:output_type -> millrace.v1.CheckReplicaReply
-	13, // 22: millrace.v1.ReplicaService.ListReplicas:output_type -> millrace.v1.ListReplicasReply
-	16, // 23: millrace.v1.ReplicaService.Compact:output_type -> millrace.v1.CompactReply
-	19, // 24: millrace.v1.ReplicaService.EncodeSegment:output_type -> millrace.v1.SegmentEncoding
-	17, // [17:25] is the sub-list for method output_type
-	9,  // [9:17] is the sub-list for method input_type
-	9,  // [9:9] is the sub-list for extension type_name
-	9,  // [9:9] is the sub-list for extension extendee
-	0,  // [0:9] is the sub-list for field type_name
+	20, // 2: millrace.v1.SegmentPlaces.inline:type_name -> millrace.v1.InlineBytes
+	21, // 3: millrace.v1.ReadExtentsRequest.extents:type_name -> millrace.v1.TreeExtent
+	0,  // 4: millrace.v1.CopyReplicaRequest.from:type_name -> millrace.v1.SegmentPlaces
+	0,  // 5: millrace.v1.CompactRequest.from:type_name -> millrace.v1.SegmentPlaces
+	15, // 6: millrace.v1.CompactRequest.extents:type_name -> millrace.v1.ContentExtent
+	0,  // 7: millrace.v1.CompactRequest.inline:type_name -> millrace.v1.SegmentPlaces
+	21, // 8: millrace.v1.ContentExtent.extent:type_name -> millrace.v1.TreeExtent
+	0,  // 9: millrace.v1.EncodeSegmentRequest.from:type_name -> millrace.v1.SegmentPlaces
+	1,  // 10: millrace.v1.EncodeSegmentRequest.to:type_name -> millrace.v1.ReplicaPlace
+	2,  // 11: millrace.v1.ReplicaService.Replicate:input_type -> millrace.v1.ReplicateRequest
+	4,  // 12: millrace.v1.ReplicaService.ReadExtents:input_type -> millrace.v1.ReadExtentsRequest
+	6,  // 13: millrace.v1.ReplicaService.ReadRecords:input_type -> millrace.v1.ReadRecordsRequest
+	8,  // 14: millrace.v1.ReplicaService.CopyReplica:input_type -> millrace.v1.CopyReplicaRequest
+	10, // 15: millrace.v1.ReplicaService.CheckReplica:input_type -> millrace.v1.CheckReplicaRequest
+	12, // 16: millrace.v1.ReplicaService.ListReplicas:input_type -> millrace.v1.ListReplicasRequest
+	14, // 17: millrace.v1.ReplicaService.Compact:input_type -> millrace.v1.CompactRequest
+	17, // 18: millrace.v1.ReplicaService.EncodeSegment:input_type -> millrace.v1.EncodeSegmentRequest
+	3,  // 19: millrace.v1.ReplicaService.Replicate:output_type -> millrace.v1.ReplicateReply
+	5,  // 20: millrace.v1.ReplicaService.ReadExtents:output_type -> millrace.v1.ReadExtentsReply
+	7,  // 21: millrace.v1.ReplicaService.ReadRecords:output_type -> millrace.v1.ReadRecordsReply
+	9,  // 22: millrace.v1.ReplicaService.CopyReplica:output_type -> millrace.v1.CopyReplicaReply
+	11, // 23: millrace.v1.ReplicaService.CheckReplica:output_type -> millrace.v1.CheckReplicaReply
+	13, // 24: millrace.v1.ReplicaService.ListReplicas:output_type -> millrace.v1.ListReplicasReply
+	16, // 25: millrace.v1.ReplicaService.Compact:output_type -> millrace.v1.CompactReply
+	19, // 26: millrace.v1.ReplicaService.EncodeSegment:output_type -> millrace.v1.SegmentEncoding
+	19, // [19:27] is the sub-list for method output_type
+	11, // [11:19] is the sub-list for method input_type
+	11, // [11:11] is the sub-list for extension type_name
+	11, // [11:11] is the sub-list for extension extendee
+	0,  // [0:11] is the sub-list for field type_name
 }
 
 func init() { file_replica_proto_init() }

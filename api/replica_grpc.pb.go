@@ -48,7 +48,7 @@ type ReplicaServiceClient interface {
 	CheckReplica(ctx context.Context, in *CheckReplicaRequest, opts ...grpc.CallOption) (*CheckReplicaReply, error)
 	// ListReplicas names the replicas that are on the disk.
 	ListReplicas(ctx context.Context, in *ListReplicasRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ListReplicasReply], error)
-	// Compact copies extents of a sealed segment into a new one, and commits the move.
+	// Compact copies extents of a sealed segment, or of inline ones, into another, and commits the move.
 	Compact(ctx context.Context, in *CompactRequest, opts ...grpc.CallOption) (*CompactReply, error)
 	// EncodeSegment writes the shards of a sealed segment to their workers, and proves them.
 	EncodeSegment(ctx context.Context, in *EncodeSegmentRequest, opts ...grpc.CallOption) (*SegmentEncoding, error)
@@ -173,7 +173,7 @@ type ReplicaServiceServer interface {
 	CheckReplica(context.Context, *CheckReplicaRequest) (*CheckReplicaReply, error)
 	// ListReplicas names the replicas that are on the disk.
 	ListReplicas(*ListReplicasRequest, grpc.ServerStreamingServer[ListReplicasReply]) error
-	// Compact copies extents of a sealed segment into a new one, and commits the move.
+	// Compact copies extents of a sealed segment, or of inline ones, into another, and commits the move.
 	Compact(context.Context, *CompactRequest) (*CompactReply, error)
 	// EncodeSegment writes the shards of a sealed segment to their workers, and proves them.
 	EncodeSegment(context.Context, *EncodeSegmentRequest) (*SegmentEncoding, error)

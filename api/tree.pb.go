@@ -1164,6 +1164,7 @@ type RenewReply struct {
 	Freeing        bool     `protobuf:"varint,6,opt,name=freeing,proto3" json:"freeing,omitempty"`                                      // uploads are under way, or have just freed space
 	FreeElsewhere  int64    `protobuf:"varint,9,opt,name=free_elsewhere,json=freeElsewhere,proto3" json:"free_elsewhere,omitempty"`     // the most free bytes of another worker that takes new replicas; 0 if there is none
 	SpaceUncertain bool     `protobuf:"varint,10,opt,name=space_uncertain,json=spaceUncertain,proto3" json:"space_uncertain,omitempty"` // a worker has not reported its space yet, or a move has just taken space twice
+	Inline         []uint64 `protobuf:"varint,12,rep,packed,name=inline,proto3" json:"inline,omitempty"`                                // the volumes in which its commits may have inline bytes
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -1273,6 +1274,13 @@ func (x *RenewReply) GetSpaceUncertain() bool {
 		return x.SpaceUncertain
 	}
 	return false
+}
+
+func (x *RenewReply) GetInline() []uint64 {
+	if x != nil {
+		return x.Inline
+	}
+	return nil
 }
 
 // PendingTruncation is one of the session.
@@ -2243,7 +2251,7 @@ const file_tree_proto_rawDesc = "" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x12\n" +
 	"\x04open\x18\x02 \x03(\x04R\x04open\x12+\n" +
 	"\x04disk\x18\x03 \x01(\v2\x17.millrace.v1.DiskReportR\x04disk\x12\x1a\n" +
-	"\btakeover\x18\x04 \x01(\x06R\btakeover\"\xfa\x02\n" +
+	"\btakeover\x18\x04 \x01(\x06R\btakeover\"\x92\x03\n" +
 	"\n" +
 	"RenewReply\x12\x18\n" +
 	"\aexpired\x18\x01 \x01(\bR\aexpired\x12@\n" +
@@ -2259,7 +2267,8 @@ const file_tree_proto_rawDesc = "" +
 	"\afreeing\x18\x06 \x01(\bR\afreeing\x12%\n" +
 	"\x0efree_elsewhere\x18\t \x01(\x03R\rfreeElsewhere\x12'\n" +
 	"\x0fspace_uncertain\x18\n" +
-	" \x01(\bR\x0espaceUncertain\"k\n" +
+	" \x01(\bR\x0espaceUncertain\x12\x16\n" +
+	"\x06inline\x18\f \x03(\x04R\x06inline\"k\n" +
 	"\x11PendingTruncation\x12\x16\n" +
 	"\x06volume\x18\x01 \x01(\x04R\x06volume\x12\x14\n" +
 	"\x05inode\x18\x02 \x01(\x04R\x05inode\x12\x0e\n" +

@@ -135,7 +135,7 @@ func (x TreeWriterStep_Kind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use TreeWriterStep_Kind.Descriptor instead.
 func (TreeWriterStep_Kind) EnumDescriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{9, 0}
+	return file_treestate_proto_rawDescGZIP(), []int{10, 0}
 }
 
 type TreeRange_Kind int32
@@ -190,7 +190,7 @@ func (x TreeRange_Kind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use TreeRange_Kind.Descriptor instead.
 func (TreeRange_Kind) EnumDescriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{10, 0}
+	return file_treestate_proto_rawDescGZIP(), []int{11, 0}
 }
 
 type TreeKeyStep_Kind int32
@@ -269,7 +269,7 @@ func (x TreeKeyStep_Kind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use TreeKeyStep_Kind.Descriptor instead.
 func (TreeKeyStep_Kind) EnumDescriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{40, 0}
+	return file_treestate_proto_rawDescGZIP(), []int{41, 0}
 }
 
 // Kind says how.
@@ -328,7 +328,7 @@ func (x TreeDraftStep_Kind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use TreeDraftStep_Kind.Descriptor instead.
 func (TreeDraftStep_Kind) EnumDescriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{52, 0}
+	return file_treestate_proto_rawDescGZIP(), []int{53, 0}
 }
 
 // TreeOp is one change of the trees, and one entry of the Raft log.
@@ -1399,6 +1399,8 @@ type TreeCommit struct {
 	Hole        *ByteRange             `protobuf:"bytes,24,opt,name=hole,proto3" json:"hole,omitempty"`                                                                                 // is punched after the cut. Only a TreeRange makes such a commit
 	// The commit is made once. An extent of segment 0 stands for the bytes that the savepoint has at the offset skip.
 	Ref *DraftRef `protobuf:"bytes,25,opt,name=ref,proto3" json:"ref,omitempty"`
+	// An extent of block.InlineSegment stands for those of these bytes at the offset skip. It needs the feature inline-bytes.
+	Inline *InlineBytes `protobuf:"bytes,26,opt,name=inline,proto3" json:"inline,omitempty"`
 	// These need the feature pending-truncations.
 	Unclosed   bool        `protobuf:"varint,19,opt,name=unclosed,proto3" json:"unclosed,omitempty"`              // as in TreeInode
 	Log        bool        `protobuf:"varint,23,opt,name=log,proto3" json:"log,omitempty"`                        // likewise
@@ -1565,6 +1567,13 @@ func (x *TreeCommit) GetRef() *DraftRef {
 	return nil
 }
 
+func (x *TreeCommit) GetInline() *InlineBytes {
+	if x != nil {
+		return x.Inline
+	}
+	return nil
+}
+
 func (x *TreeCommit) GetUnclosed() bool {
 	if x != nil {
 		return x.Unclosed
@@ -1621,6 +1630,59 @@ func (x *TreeCommit) GetStaged() *StoredObject {
 	return nil
 }
 
+// InlineBytes are bytes of a file that no worker has synced.
+type InlineBytes struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Data          []byte                 `protobuf:"bytes,1,opt,name=data,proto3" json:"data,omitempty"`
+	Checksum      uint32                 `protobuf:"fixed32,2,opt,name=checksum,proto3" json:"checksum,omitempty"` // CRC-32C
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *InlineBytes) Reset() {
+	*x = InlineBytes{}
+	mi := &file_treestate_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *InlineBytes) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*InlineBytes) ProtoMessage() {}
+
+func (x *InlineBytes) ProtoReflect() protoreflect.Message {
+	mi := &file_treestate_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use InlineBytes.ProtoReflect.Descriptor instead.
+func (*InlineBytes) Descriptor() ([]byte, []int) {
+	return file_treestate_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *InlineBytes) GetData() []byte {
+	if x != nil {
+		return x.Data
+	}
+	return nil
+}
+
+func (x *InlineBytes) GetChecksum() uint32 {
+	if x != nil {
+		return x.Checksum
+	}
+	return 0
+}
+
 // TreeWriterStep is what the writer of an open file tells beside its commits. It changes no byte and no time.
 type TreeWriterStep struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1633,7 +1695,7 @@ type TreeWriterStep struct {
 
 func (x *TreeWriterStep) Reset() {
 	*x = TreeWriterStep{}
-	mi := &file_treestate_proto_msgTypes[9]
+	mi := &file_treestate_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1645,7 +1707,7 @@ func (x *TreeWriterStep) String() string {
 func (*TreeWriterStep) ProtoMessage() {}
 
 func (x *TreeWriterStep) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[9]
+	mi := &file_treestate_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1658,7 +1720,7 @@ func (x *TreeWriterStep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeWriterStep.ProtoReflect.Descriptor instead.
 func (*TreeWriterStep) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{9}
+	return file_treestate_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *TreeWriterStep) GetKind() TreeWriterStep_Kind {
@@ -1700,7 +1762,7 @@ type TreeRange struct {
 
 func (x *TreeRange) Reset() {
 	*x = TreeRange{}
-	mi := &file_treestate_proto_msgTypes[10]
+	mi := &file_treestate_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1712,7 +1774,7 @@ func (x *TreeRange) String() string {
 func (*TreeRange) ProtoMessage() {}
 
 func (x *TreeRange) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[10]
+	mi := &file_treestate_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1725,7 +1787,7 @@ func (x *TreeRange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeRange.ProtoReflect.Descriptor instead.
 func (*TreeRange) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{10}
+	return file_treestate_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *TreeRange) GetKind() TreeRange_Kind {
@@ -1795,7 +1857,7 @@ type ByteRange struct {
 
 func (x *ByteRange) Reset() {
 	*x = ByteRange{}
-	mi := &file_treestate_proto_msgTypes[11]
+	mi := &file_treestate_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1807,7 +1869,7 @@ func (x *ByteRange) String() string {
 func (*ByteRange) ProtoMessage() {}
 
 func (x *ByteRange) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[11]
+	mi := &file_treestate_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1820,7 +1882,7 @@ func (x *ByteRange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ByteRange.ProtoReflect.Descriptor instead.
 func (*ByteRange) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{11}
+	return file_treestate_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *ByteRange) GetOffset() int64 {
@@ -1851,7 +1913,7 @@ type TreeKept struct {
 
 func (x *TreeKept) Reset() {
 	*x = TreeKept{}
-	mi := &file_treestate_proto_msgTypes[12]
+	mi := &file_treestate_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1863,7 +1925,7 @@ func (x *TreeKept) String() string {
 func (*TreeKept) ProtoMessage() {}
 
 func (x *TreeKept) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[12]
+	mi := &file_treestate_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1876,7 +1938,7 @@ func (x *TreeKept) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeKept.ProtoReflect.Descriptor instead.
 func (*TreeKept) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{12}
+	return file_treestate_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *TreeKept) GetNumber() uint64 {
@@ -1929,7 +1991,7 @@ type TreeExtent struct {
 
 func (x *TreeExtent) Reset() {
 	*x = TreeExtent{}
-	mi := &file_treestate_proto_msgTypes[13]
+	mi := &file_treestate_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1941,7 +2003,7 @@ func (x *TreeExtent) String() string {
 func (*TreeExtent) ProtoMessage() {}
 
 func (x *TreeExtent) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[13]
+	mi := &file_treestate_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1954,7 +2016,7 @@ func (x *TreeExtent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeExtent.ProtoReflect.Descriptor instead.
 func (*TreeExtent) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{13}
+	return file_treestate_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *TreeExtent) GetOffset() int64 {
@@ -2016,7 +2078,7 @@ type TreeSegments struct {
 
 func (x *TreeSegments) Reset() {
 	*x = TreeSegments{}
-	mi := &file_treestate_proto_msgTypes[14]
+	mi := &file_treestate_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2028,7 +2090,7 @@ func (x *TreeSegments) String() string {
 func (*TreeSegments) ProtoMessage() {}
 
 func (x *TreeSegments) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[14]
+	mi := &file_treestate_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2041,7 +2103,7 @@ func (x *TreeSegments) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeSegments.ProtoReflect.Descriptor instead.
 func (*TreeSegments) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{14}
+	return file_treestate_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *TreeSegments) GetAllocate() uint32 {
@@ -2103,7 +2165,7 @@ type TreeSecondaries struct {
 
 func (x *TreeSecondaries) Reset() {
 	*x = TreeSecondaries{}
-	mi := &file_treestate_proto_msgTypes[15]
+	mi := &file_treestate_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2115,7 +2177,7 @@ func (x *TreeSecondaries) String() string {
 func (*TreeSecondaries) ProtoMessage() {}
 
 func (x *TreeSecondaries) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[15]
+	mi := &file_treestate_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2128,7 +2190,7 @@ func (x *TreeSecondaries) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeSecondaries.ProtoReflect.Descriptor instead.
 func (*TreeSecondaries) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{15}
+	return file_treestate_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *TreeSecondaries) GetWorkers() []string {
@@ -2151,7 +2213,7 @@ type TreeSynced struct {
 
 func (x *TreeSynced) Reset() {
 	*x = TreeSynced{}
-	mi := &file_treestate_proto_msgTypes[16]
+	mi := &file_treestate_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2163,7 +2225,7 @@ func (x *TreeSynced) String() string {
 func (*TreeSynced) ProtoMessage() {}
 
 func (x *TreeSynced) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[16]
+	mi := &file_treestate_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2176,7 +2238,7 @@ func (x *TreeSynced) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeSynced.ProtoReflect.Descriptor instead.
 func (*TreeSynced) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{16}
+	return file_treestate_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *TreeSynced) GetSegment() uint64 {
@@ -2214,14 +2276,15 @@ type TreeMove struct {
 	Content       uint64                 `protobuf:"varint,1,opt,name=content,proto3" json:"content,omitempty"`
 	From          uint64                 `protobuf:"varint,2,opt,name=from,proto3" json:"from,omitempty"` // the segment
 	To            *TreeExtent            `protobuf:"bytes,3,opt,name=to,proto3" json:"to,omitempty"`
-	Was           *TreeExtent            `protobuf:"bytes,4,opt,name=was,proto3" json:"was,omitempty"` // what was copied; earlier releases do not say
+	Was           *TreeExtent            `protobuf:"bytes,4,opt,name=was,proto3" json:"was,omitempty"`        // what was copied; earlier releases do not say
+	Inline        bool                   `protobuf:"varint,5,opt,name=inline,proto3" json:"inline,omitempty"` // from is an inline segment, so this is no compaction
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *TreeMove) Reset() {
 	*x = TreeMove{}
-	mi := &file_treestate_proto_msgTypes[17]
+	mi := &file_treestate_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2233,7 +2296,7 @@ func (x *TreeMove) String() string {
 func (*TreeMove) ProtoMessage() {}
 
 func (x *TreeMove) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[17]
+	mi := &file_treestate_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2246,7 +2309,7 @@ func (x *TreeMove) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeMove.ProtoReflect.Descriptor instead.
 func (*TreeMove) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{17}
+	return file_treestate_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *TreeMove) GetContent() uint64 {
@@ -2277,6 +2340,13 @@ func (x *TreeMove) GetWas() *TreeExtent {
 	return nil
 }
 
+func (x *TreeMove) GetInline() bool {
+	if x != nil {
+		return x.Inline
+	}
+	return false
+}
+
 // TreeReplicas changes the replicas of a segment, in the order of its fields.
 type TreeReplicas struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -2292,7 +2362,7 @@ type TreeReplicas struct {
 
 func (x *TreeReplicas) Reset() {
 	*x = TreeReplicas{}
-	mi := &file_treestate_proto_msgTypes[18]
+	mi := &file_treestate_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2304,7 +2374,7 @@ func (x *TreeReplicas) String() string {
 func (*TreeReplicas) ProtoMessage() {}
 
 func (x *TreeReplicas) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[18]
+	mi := &file_treestate_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2317,7 +2387,7 @@ func (x *TreeReplicas) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeReplicas.ProtoReflect.Descriptor instead.
 func (*TreeReplicas) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{18}
+	return file_treestate_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *TreeReplicas) GetSegment() uint64 {
@@ -2377,7 +2447,7 @@ type TreeEncode struct {
 
 func (x *TreeEncode) Reset() {
 	*x = TreeEncode{}
-	mi := &file_treestate_proto_msgTypes[19]
+	mi := &file_treestate_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2389,7 +2459,7 @@ func (x *TreeEncode) String() string {
 func (*TreeEncode) ProtoMessage() {}
 
 func (x *TreeEncode) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[19]
+	mi := &file_treestate_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2402,7 +2472,7 @@ func (x *TreeEncode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeEncode.ProtoReflect.Descriptor instead.
 func (*TreeEncode) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{19}
+	return file_treestate_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *TreeEncode) GetAsk() []uint64 {
@@ -2451,7 +2521,7 @@ type SegmentEncoding struct {
 
 func (x *SegmentEncoding) Reset() {
 	*x = SegmentEncoding{}
-	mi := &file_treestate_proto_msgTypes[20]
+	mi := &file_treestate_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2463,7 +2533,7 @@ func (x *SegmentEncoding) String() string {
 func (*SegmentEncoding) ProtoMessage() {}
 
 func (x *SegmentEncoding) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[20]
+	mi := &file_treestate_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2476,7 +2546,7 @@ func (x *SegmentEncoding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SegmentEncoding.ProtoReflect.Descriptor instead.
 func (*SegmentEncoding) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{20}
+	return file_treestate_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *SegmentEncoding) GetLength() int64 {
@@ -2504,7 +2574,7 @@ type TreeBackup struct {
 
 func (x *TreeBackup) Reset() {
 	*x = TreeBackup{}
-	mi := &file_treestate_proto_msgTypes[21]
+	mi := &file_treestate_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2516,7 +2586,7 @@ func (x *TreeBackup) String() string {
 func (*TreeBackup) ProtoMessage() {}
 
 func (x *TreeBackup) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[21]
+	mi := &file_treestate_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2529,7 +2599,7 @@ func (x *TreeBackup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeBackup.ProtoReflect.Descriptor instead.
 func (*TreeBackup) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{21}
+	return file_treestate_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *TreeBackup) GetTimeNs() int64 {
@@ -2558,7 +2628,7 @@ type TreeBury struct {
 
 func (x *TreeBury) Reset() {
 	*x = TreeBury{}
-	mi := &file_treestate_proto_msgTypes[22]
+	mi := &file_treestate_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2570,7 +2640,7 @@ func (x *TreeBury) String() string {
 func (*TreeBury) ProtoMessage() {}
 
 func (x *TreeBury) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[22]
+	mi := &file_treestate_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2583,7 +2653,7 @@ func (x *TreeBury) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeBury.ProtoReflect.Descriptor instead.
 func (*TreeBury) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{22}
+	return file_treestate_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *TreeBury) GetWorker() string {
@@ -2614,7 +2684,7 @@ type TreePurge struct {
 
 func (x *TreePurge) Reset() {
 	*x = TreePurge{}
-	mi := &file_treestate_proto_msgTypes[23]
+	mi := &file_treestate_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2626,7 +2696,7 @@ func (x *TreePurge) String() string {
 func (*TreePurge) ProtoMessage() {}
 
 func (x *TreePurge) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[23]
+	mi := &file_treestate_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2639,7 +2709,7 @@ func (x *TreePurge) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreePurge.ProtoReflect.Descriptor instead.
 func (*TreePurge) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{23}
+	return file_treestate_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *TreePurge) GetRemovals() []uint64 {
@@ -2700,7 +2770,7 @@ type TreeLock struct {
 
 func (x *TreeLock) Reset() {
 	*x = TreeLock{}
-	mi := &file_treestate_proto_msgTypes[24]
+	mi := &file_treestate_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2712,7 +2782,7 @@ func (x *TreeLock) String() string {
 func (*TreeLock) ProtoMessage() {}
 
 func (x *TreeLock) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[24]
+	mi := &file_treestate_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2725,7 +2795,7 @@ func (x *TreeLock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeLock.ProtoReflect.Descriptor instead.
 func (*TreeLock) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{24}
+	return file_treestate_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *TreeLock) GetHolder() uint64 {
@@ -2817,7 +2887,7 @@ type LockRange struct {
 
 func (x *LockRange) Reset() {
 	*x = LockRange{}
-	mi := &file_treestate_proto_msgTypes[25]
+	mi := &file_treestate_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2829,7 +2899,7 @@ func (x *LockRange) String() string {
 func (*LockRange) ProtoMessage() {}
 
 func (x *LockRange) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[25]
+	mi := &file_treestate_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2842,7 +2912,7 @@ func (x *LockRange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LockRange.ProtoReflect.Descriptor instead.
 func (*LockRange) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{25}
+	return file_treestate_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *LockRange) GetStart() uint64 {
@@ -2878,7 +2948,7 @@ type TreeMoveLocks struct {
 
 func (x *TreeMoveLocks) Reset() {
 	*x = TreeMoveLocks{}
-	mi := &file_treestate_proto_msgTypes[26]
+	mi := &file_treestate_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2890,7 +2960,7 @@ func (x *TreeMoveLocks) String() string {
 func (*TreeMoveLocks) ProtoMessage() {}
 
 func (x *TreeMoveLocks) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[26]
+	mi := &file_treestate_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2903,7 +2973,7 @@ func (x *TreeMoveLocks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeMoveLocks.ProtoReflect.Descriptor instead.
 func (*TreeMoveLocks) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{26}
+	return file_treestate_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *TreeMoveLocks) GetFrom() []byte {
@@ -2936,7 +3006,7 @@ type TreeResult struct {
 	Id            uint64                 `protobuf:"varint,4,opt,name=id,proto3" json:"id,omitempty"`           // of the inode, the session, the replica, or the first of the new segments
 	Inode         *TreeInode             `protobuf:"bytes,5,opt,name=inode,proto3" json:"inode,omitempty"`
 	Prior         uint64                 `protobuf:"varint,6,opt,name=prior,proto3" json:"prior,omitempty"`                                   // of a commit: the version that it was applied to
-	Rewrite       []uint64               `protobuf:"varint,7,rep,packed,name=rewrite,proto3" json:"rewrite,omitempty"`                        // of a refused commit: the segments that lack their quorum
+	Rewrite       []uint64               `protobuf:"varint,7,rep,packed,name=rewrite,proto3" json:"rewrite,omitempty"`                        // of a refused commit: the segments that lack their quorum, or block.InlineSegment
 	Conflict      *LockRange             `protobuf:"bytes,8,opt,name=conflict,proto3" json:"conflict,omitempty"`                              // of a lock that was not set: what is in its way
 	Outdated      bool                   `protobuf:"varint,9,opt,name=outdated,proto3" json:"outdated,omitempty"`                             // nothing was changed, and no outcome is kept: TreeOp.below is too old
 	NeedsCopyUp   bool                   `protobuf:"varint,10,opt,name=needs_copy_up,json=needsCopyUp,proto3" json:"needs_copy_up,omitempty"` // of a commit that was not made: it keeps bytes that are in an object alone
@@ -2948,7 +3018,7 @@ type TreeResult struct {
 
 func (x *TreeResult) Reset() {
 	*x = TreeResult{}
-	mi := &file_treestate_proto_msgTypes[27]
+	mi := &file_treestate_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2960,7 +3030,7 @@ func (x *TreeResult) String() string {
 func (*TreeResult) ProtoMessage() {}
 
 func (x *TreeResult) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[27]
+	mi := &file_treestate_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2973,7 +3043,7 @@ func (x *TreeResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeResult.ProtoReflect.Descriptor instead.
 func (*TreeResult) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{27}
+	return file_treestate_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *TreeResult) GetKind() uint32 {
@@ -3120,7 +3190,7 @@ type TreeInode struct {
 
 func (x *TreeInode) Reset() {
 	*x = TreeInode{}
-	mi := &file_treestate_proto_msgTypes[28]
+	mi := &file_treestate_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3132,7 +3202,7 @@ func (x *TreeInode) String() string {
 func (*TreeInode) ProtoMessage() {}
 
 func (x *TreeInode) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[28]
+	mi := &file_treestate_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3145,7 +3215,7 @@ func (x *TreeInode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeInode.ProtoReflect.Descriptor instead.
 func (*TreeInode) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{28}
+	return file_treestate_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *TreeInode) GetVolume() uint64 {
@@ -3479,7 +3549,7 @@ type TreeContent struct {
 
 func (x *TreeContent) Reset() {
 	*x = TreeContent{}
-	mi := &file_treestate_proto_msgTypes[29]
+	mi := &file_treestate_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3491,7 +3561,7 @@ func (x *TreeContent) String() string {
 func (*TreeContent) ProtoMessage() {}
 
 func (x *TreeContent) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[29]
+	mi := &file_treestate_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3504,7 +3574,7 @@ func (x *TreeContent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeContent.ProtoReflect.Descriptor instead.
 func (*TreeContent) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{29}
+	return file_treestate_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *TreeContent) GetVolume() uint64 {
@@ -3615,7 +3685,7 @@ type TreeVolume struct {
 
 func (x *TreeVolume) Reset() {
 	*x = TreeVolume{}
-	mi := &file_treestate_proto_msgTypes[30]
+	mi := &file_treestate_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3627,7 +3697,7 @@ func (x *TreeVolume) String() string {
 func (*TreeVolume) ProtoMessage() {}
 
 func (x *TreeVolume) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[30]
+	mi := &file_treestate_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3640,7 +3710,7 @@ func (x *TreeVolume) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeVolume.ProtoReflect.Descriptor instead.
 func (*TreeVolume) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{30}
+	return file_treestate_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *TreeVolume) GetRoot() uint64 {
@@ -3756,7 +3826,7 @@ type TreeRounds struct {
 
 func (x *TreeRounds) Reset() {
 	*x = TreeRounds{}
-	mi := &file_treestate_proto_msgTypes[31]
+	mi := &file_treestate_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3768,7 +3838,7 @@ func (x *TreeRounds) String() string {
 func (*TreeRounds) ProtoMessage() {}
 
 func (x *TreeRounds) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[31]
+	mi := &file_treestate_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3781,7 +3851,7 @@ func (x *TreeRounds) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeRounds.ProtoReflect.Descriptor instead.
 func (*TreeRounds) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{31}
+	return file_treestate_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *TreeRounds) GetCut() uint64 {
@@ -3842,7 +3912,7 @@ type StoredObject struct {
 
 func (x *StoredObject) Reset() {
 	*x = StoredObject{}
-	mi := &file_treestate_proto_msgTypes[32]
+	mi := &file_treestate_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3854,7 +3924,7 @@ func (x *StoredObject) String() string {
 func (*StoredObject) ProtoMessage() {}
 
 func (x *StoredObject) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[32]
+	mi := &file_treestate_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3867,7 +3937,7 @@ func (x *StoredObject) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StoredObject.ProtoReflect.Descriptor instead.
 func (*StoredObject) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{32}
+	return file_treestate_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *StoredObject) GetPath() []byte {
@@ -3923,7 +3993,7 @@ type TreeBelow struct {
 
 func (x *TreeBelow) Reset() {
 	*x = TreeBelow{}
-	mi := &file_treestate_proto_msgTypes[33]
+	mi := &file_treestate_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3935,7 +4005,7 @@ func (x *TreeBelow) String() string {
 func (*TreeBelow) ProtoMessage() {}
 
 func (x *TreeBelow) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[33]
+	mi := &file_treestate_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3948,7 +4018,7 @@ func (x *TreeBelow) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeBelow.ProtoReflect.Descriptor instead.
 func (*TreeBelow) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{33}
+	return file_treestate_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *TreeBelow) GetSeen() uint64 {
@@ -3982,7 +4052,7 @@ type TreeAdopt struct {
 
 func (x *TreeAdopt) Reset() {
 	*x = TreeAdopt{}
-	mi := &file_treestate_proto_msgTypes[34]
+	mi := &file_treestate_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3994,7 +4064,7 @@ func (x *TreeAdopt) String() string {
 func (*TreeAdopt) ProtoMessage() {}
 
 func (x *TreeAdopt) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[34]
+	mi := &file_treestate_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4007,7 +4077,7 @@ func (x *TreeAdopt) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeAdopt.ProtoReflect.Descriptor instead.
 func (*TreeAdopt) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{34}
+	return file_treestate_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *TreeAdopt) GetObject() *StoredObject {
@@ -4099,7 +4169,7 @@ type TreeKey struct {
 
 func (x *TreeKey) Reset() {
 	*x = TreeKey{}
-	mi := &file_treestate_proto_msgTypes[35]
+	mi := &file_treestate_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4111,7 +4181,7 @@ func (x *TreeKey) String() string {
 func (*TreeKey) ProtoMessage() {}
 
 func (x *TreeKey) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[35]
+	mi := &file_treestate_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4124,7 +4194,7 @@ func (x *TreeKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeKey.ProtoReflect.Descriptor instead.
 func (*TreeKey) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{35}
+	return file_treestate_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *TreeKey) GetTag() []byte {
@@ -4297,7 +4367,7 @@ type TreePinned struct {
 
 func (x *TreePinned) Reset() {
 	*x = TreePinned{}
-	mi := &file_treestate_proto_msgTypes[36]
+	mi := &file_treestate_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4309,7 +4379,7 @@ func (x *TreePinned) String() string {
 func (*TreePinned) ProtoMessage() {}
 
 func (x *TreePinned) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[36]
+	mi := &file_treestate_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4322,7 +4392,7 @@ func (x *TreePinned) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreePinned.ProtoReflect.Descriptor instead.
 func (*TreePinned) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{36}
+	return file_treestate_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *TreePinned) GetId() uint64 {
@@ -4387,7 +4457,7 @@ type TreeState struct {
 
 func (x *TreeState) Reset() {
 	*x = TreeState{}
-	mi := &file_treestate_proto_msgTypes[37]
+	mi := &file_treestate_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4399,7 +4469,7 @@ func (x *TreeState) String() string {
 func (*TreeState) ProtoMessage() {}
 
 func (x *TreeState) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[37]
+	mi := &file_treestate_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4412,7 +4482,7 @@ func (x *TreeState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeState.ProtoReflect.Descriptor instead.
 func (*TreeState) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{37}
+	return file_treestate_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *TreeState) GetContent() uint64 {
@@ -4456,7 +4526,7 @@ type TreeBacklog struct {
 
 func (x *TreeBacklog) Reset() {
 	*x = TreeBacklog{}
-	mi := &file_treestate_proto_msgTypes[38]
+	mi := &file_treestate_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4468,7 +4538,7 @@ func (x *TreeBacklog) String() string {
 func (*TreeBacklog) ProtoMessage() {}
 
 func (x *TreeBacklog) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[38]
+	mi := &file_treestate_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4481,7 +4551,7 @@ func (x *TreeBacklog) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeBacklog.ProtoReflect.Descriptor instead.
 func (*TreeBacklog) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{38}
+	return file_treestate_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *TreeBacklog) GetOrder() uint64 {
@@ -4524,7 +4594,7 @@ type TreeKeySteps struct {
 
 func (x *TreeKeySteps) Reset() {
 	*x = TreeKeySteps{}
-	mi := &file_treestate_proto_msgTypes[39]
+	mi := &file_treestate_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4536,7 +4606,7 @@ func (x *TreeKeySteps) String() string {
 func (*TreeKeySteps) ProtoMessage() {}
 
 func (x *TreeKeySteps) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[39]
+	mi := &file_treestate_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4549,7 +4619,7 @@ func (x *TreeKeySteps) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeKeySteps.ProtoReflect.Descriptor instead.
 func (*TreeKeySteps) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{39}
+	return file_treestate_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *TreeKeySteps) GetSteps() []*TreeKeyStep {
@@ -4591,7 +4661,7 @@ type TreeKeyStep struct {
 
 func (x *TreeKeyStep) Reset() {
 	*x = TreeKeyStep{}
-	mi := &file_treestate_proto_msgTypes[40]
+	mi := &file_treestate_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4603,7 +4673,7 @@ func (x *TreeKeyStep) String() string {
 func (*TreeKeyStep) ProtoMessage() {}
 
 func (x *TreeKeyStep) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[40]
+	mi := &file_treestate_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4616,7 +4686,7 @@ func (x *TreeKeyStep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeKeyStep.ProtoReflect.Descriptor instead.
 func (*TreeKeyStep) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{40}
+	return file_treestate_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *TreeKeyStep) GetKind() TreeKeyStep_Kind {
@@ -4698,13 +4768,14 @@ type TreeSegment struct {
 	Compacted     bool                   `protobuf:"varint,11,opt,name=compacted,proto3" json:"compacted,omitempty"`                   // compaction has filled it
 	Asked         bool                   `protobuf:"varint,12,opt,name=asked,proto3" json:"asked,omitempty"`                           // it is to be encoded, whatever its age
 	Encoding      *SegmentEncoding       `protobuf:"bytes,13,opt,name=encoding,proto3" json:"encoding,omitempty"`                      // its replicas are shards
+	Inline        *InlineBytes           `protobuf:"bytes,14,opt,name=inline,proto3" json:"inline,omitempty"`                          // it has no replicas, and the masters keep its only record until that is moved
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *TreeSegment) Reset() {
 	*x = TreeSegment{}
-	mi := &file_treestate_proto_msgTypes[41]
+	mi := &file_treestate_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4716,7 +4787,7 @@ func (x *TreeSegment) String() string {
 func (*TreeSegment) ProtoMessage() {}
 
 func (x *TreeSegment) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[41]
+	mi := &file_treestate_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4729,7 +4800,7 @@ func (x *TreeSegment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeSegment.ProtoReflect.Descriptor instead.
 func (*TreeSegment) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{41}
+	return file_treestate_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *TreeSegment) GetVolume() uint64 {
@@ -4823,6 +4894,13 @@ func (x *TreeSegment) GetEncoding() *SegmentEncoding {
 	return nil
 }
 
+func (x *TreeSegment) GetInline() *InlineBytes {
+	if x != nil {
+		return x.Inline
+	}
+	return nil
+}
+
 // TreeReplica is one copy of a segment. It is good if it is not damaged and has the segment's length.
 type TreeReplica struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -4837,7 +4915,7 @@ type TreeReplica struct {
 
 func (x *TreeReplica) Reset() {
 	*x = TreeReplica{}
-	mi := &file_treestate_proto_msgTypes[42]
+	mi := &file_treestate_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4849,7 +4927,7 @@ func (x *TreeReplica) String() string {
 func (*TreeReplica) ProtoMessage() {}
 
 func (x *TreeReplica) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[42]
+	mi := &file_treestate_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4862,7 +4940,7 @@ func (x *TreeReplica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeReplica.ProtoReflect.Descriptor instead.
 func (*TreeReplica) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{42}
+	return file_treestate_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *TreeReplica) GetWorker() string {
@@ -4915,7 +4993,7 @@ type TreeSession struct {
 
 func (x *TreeSession) Reset() {
 	*x = TreeSession{}
-	mi := &file_treestate_proto_msgTypes[43]
+	mi := &file_treestate_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4927,7 +5005,7 @@ func (x *TreeSession) String() string {
 func (*TreeSession) ProtoMessage() {}
 
 func (x *TreeSession) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[43]
+	mi := &file_treestate_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4940,7 +5018,7 @@ func (x *TreeSession) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeSession.ProtoReflect.Descriptor instead.
 func (*TreeSession) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{43}
+	return file_treestate_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *TreeSession) GetOwner() string {
@@ -5016,7 +5094,7 @@ type TreeSnapshot struct {
 
 func (x *TreeSnapshot) Reset() {
 	*x = TreeSnapshot{}
-	mi := &file_treestate_proto_msgTypes[44]
+	mi := &file_treestate_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5028,7 +5106,7 @@ func (x *TreeSnapshot) String() string {
 func (*TreeSnapshot) ProtoMessage() {}
 
 func (x *TreeSnapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[44]
+	mi := &file_treestate_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5041,7 +5119,7 @@ func (x *TreeSnapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeSnapshot.ProtoReflect.Descriptor instead.
 func (*TreeSnapshot) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{44}
+	return file_treestate_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *TreeSnapshot) GetVolume() uint64 {
@@ -5211,7 +5289,7 @@ type SnapshotTotals struct {
 
 func (x *SnapshotTotals) Reset() {
 	*x = SnapshotTotals{}
-	mi := &file_treestate_proto_msgTypes[45]
+	mi := &file_treestate_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5223,7 +5301,7 @@ func (x *SnapshotTotals) String() string {
 func (*SnapshotTotals) ProtoMessage() {}
 
 func (x *SnapshotTotals) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[45]
+	mi := &file_treestate_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5236,7 +5314,7 @@ func (x *SnapshotTotals) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotTotals.ProtoReflect.Descriptor instead.
 func (*SnapshotTotals) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{45}
+	return file_treestate_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *SnapshotTotals) GetFiles() int64 {
@@ -5287,7 +5365,7 @@ type TreeSchedule struct {
 
 func (x *TreeSchedule) Reset() {
 	*x = TreeSchedule{}
-	mi := &file_treestate_proto_msgTypes[46]
+	mi := &file_treestate_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5299,7 +5377,7 @@ func (x *TreeSchedule) String() string {
 func (*TreeSchedule) ProtoMessage() {}
 
 func (x *TreeSchedule) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[46]
+	mi := &file_treestate_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5312,7 +5390,7 @@ func (x *TreeSchedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeSchedule.ProtoReflect.Descriptor instead.
 func (*TreeSchedule) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{46}
+	return file_treestate_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *TreeSchedule) GetVolume() uint64 {
@@ -5419,7 +5497,7 @@ type TreeSnapshotStep struct {
 
 func (x *TreeSnapshotStep) Reset() {
 	*x = TreeSnapshotStep{}
-	mi := &file_treestate_proto_msgTypes[47]
+	mi := &file_treestate_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5431,7 +5509,7 @@ func (x *TreeSnapshotStep) String() string {
 func (*TreeSnapshotStep) ProtoMessage() {}
 
 func (x *TreeSnapshotStep) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[47]
+	mi := &file_treestate_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5444,7 +5522,7 @@ func (x *TreeSnapshotStep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeSnapshotStep.ProtoReflect.Descriptor instead.
 func (*TreeSnapshotStep) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{47}
+	return file_treestate_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *TreeSnapshotStep) GetId() uint64 {
@@ -5669,7 +5747,7 @@ type TreeNodes struct {
 
 func (x *TreeNodes) Reset() {
 	*x = TreeNodes{}
-	mi := &file_treestate_proto_msgTypes[48]
+	mi := &file_treestate_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5681,7 +5759,7 @@ func (x *TreeNodes) String() string {
 func (*TreeNodes) ProtoMessage() {}
 
 func (x *TreeNodes) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[48]
+	mi := &file_treestate_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5694,7 +5772,7 @@ func (x *TreeNodes) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeNodes.ProtoReflect.Descriptor instead.
 func (*TreeNodes) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{48}
+	return file_treestate_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *TreeNodes) GetNodes() []*TreeNode {
@@ -5719,7 +5797,7 @@ type TreeNode struct {
 
 func (x *TreeNode) Reset() {
 	*x = TreeNode{}
-	mi := &file_treestate_proto_msgTypes[49]
+	mi := &file_treestate_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5731,7 +5809,7 @@ func (x *TreeNode) String() string {
 func (*TreeNode) ProtoMessage() {}
 
 func (x *TreeNode) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[49]
+	mi := &file_treestate_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5744,7 +5822,7 @@ func (x *TreeNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeNode.ProtoReflect.Descriptor instead.
 func (*TreeNode) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{49}
+	return file_treestate_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *TreeNode) GetIndex() uint64 {
@@ -5807,7 +5885,7 @@ type TreeDraft struct {
 
 func (x *TreeDraft) Reset() {
 	*x = TreeDraft{}
-	mi := &file_treestate_proto_msgTypes[50]
+	mi := &file_treestate_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5819,7 +5897,7 @@ func (x *TreeDraft) String() string {
 func (*TreeDraft) ProtoMessage() {}
 
 func (x *TreeDraft) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[50]
+	mi := &file_treestate_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5832,7 +5910,7 @@ func (x *TreeDraft) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeDraft.ProtoReflect.Descriptor instead.
 func (*TreeDraft) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{50}
+	return file_treestate_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *TreeDraft) GetVolume() uint64 {
@@ -5910,7 +5988,7 @@ type Savepoint struct {
 
 func (x *Savepoint) Reset() {
 	*x = Savepoint{}
-	mi := &file_treestate_proto_msgTypes[51]
+	mi := &file_treestate_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5922,7 +6000,7 @@ func (x *Savepoint) String() string {
 func (*Savepoint) ProtoMessage() {}
 
 func (x *Savepoint) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[51]
+	mi := &file_treestate_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5935,7 +6013,7 @@ func (x *Savepoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Savepoint.ProtoReflect.Descriptor instead.
 func (*Savepoint) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{51}
+	return file_treestate_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *Savepoint) GetNumber() uint64 {
@@ -5974,7 +6052,7 @@ type TreeDraftStep struct {
 
 func (x *TreeDraftStep) Reset() {
 	*x = TreeDraftStep{}
-	mi := &file_treestate_proto_msgTypes[52]
+	mi := &file_treestate_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5986,7 +6064,7 @@ func (x *TreeDraftStep) String() string {
 func (*TreeDraftStep) ProtoMessage() {}
 
 func (x *TreeDraftStep) ProtoReflect() protoreflect.Message {
-	mi := &file_treestate_proto_msgTypes[52]
+	mi := &file_treestate_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5999,7 +6077,7 @@ func (x *TreeDraftStep) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TreeDraftStep.ProtoReflect.Descriptor instead.
 func (*TreeDraftStep) Descriptor() ([]byte, []int) {
-	return file_treestate_proto_rawDescGZIP(), []int{52}
+	return file_treestate_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *TreeDraftStep) GetKind() TreeDraftStep_Kind {
@@ -6140,7 +6218,7 @@ const file_treestate_proto_rawDesc = "" +
 	"\x0exattrs_missing\x18\x04 \x01(\bR\rxattrsMissing\x12%\n" +
 	"\x0exattrs_present\x18\x05 \x01(\bR\rxattrsPresent\x12%\n" +
 	"\x02at\x18\x06 \x01(\v2\x15.millrace.v1.TreeNameR\x02at\x12\x16\n" +
-	"\x06closed\x18\a \x01(\bR\x06closed\"\xc2\a\n" +
+	"\x06closed\x18\a \x01(\bR\x06closed\"\xf4\a\n" +
 	"\n" +
 	"TreeCommit\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12%\n" +
@@ -6161,7 +6239,8 @@ const file_treestate_proto_rawDesc = "" +
 	"\x06upload\x18\x11 \x01(\v2\x19.millrace.v1.ClientUploadR\x06upload\x12\x12\n" +
 	"\x04edit\x18\x12 \x01(\bR\x04edit\x12*\n" +
 	"\x04hole\x18\x18 \x01(\v2\x16.millrace.v1.ByteRangeR\x04hole\x12'\n" +
-	"\x03ref\x18\x19 \x01(\v2\x15.millrace.v1.DraftRefR\x03ref\x12\x1a\n" +
+	"\x03ref\x18\x19 \x01(\v2\x15.millrace.v1.DraftRefR\x03ref\x120\n" +
+	"\x06inline\x18\x1a \x01(\v2\x18.millrace.v1.InlineBytesR\x06inline\x12\x1a\n" +
 	"\bunclosed\x18\x13 \x01(\bR\bunclosed\x12\x10\n" +
 	"\x03log\x18\x17 \x01(\bR\x03log\x127\n" +
 	"\n" +
@@ -6176,7 +6255,10 @@ const file_treestate_proto_rawDesc = "" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01B\x06\n" +
 	"\x04_cutB\x0e\n" +
-	"\f_append_from\"\x81\x02\n" +
+	"\f_append_from\"=\n" +
+	"\vInlineBytes\x12\x12\n" +
+	"\x04data\x18\x01 \x01(\fR\x04data\x12\x1a\n" +
+	"\bchecksum\x18\x02 \x01(\aR\bchecksum\"\x81\x02\n" +
 	"\x0eTreeWriterStep\x124\n" +
 	"\x04kind\x18\x01 \x01(\x0e2 .millrace.v1.TreeWriterStep.KindR\x04kind\x12\x14\n" +
 	"\x05inode\x18\x02 \x01(\x04R\x05inode\x12\x1e\n" +
@@ -6247,12 +6329,13 @@ const file_treestate_proto_rawDesc = "" +
 	"\x06closed\x18\x04 \x01(\bR\x06closed\x1a:\n" +
 	"\fLengthsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\"\x8c\x01\n" +
+	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\"\xa4\x01\n" +
 	"\bTreeMove\x12\x18\n" +
 	"\acontent\x18\x01 \x01(\x04R\acontent\x12\x12\n" +
 	"\x04from\x18\x02 \x01(\x04R\x04from\x12'\n" +
 	"\x02to\x18\x03 \x01(\v2\x17.millrace.v1.TreeExtentR\x02to\x12)\n" +
-	"\x03was\x18\x04 \x01(\v2\x17.millrace.v1.TreeExtentR\x03was\"\xc8\x01\n" +
+	"\x03was\x18\x04 \x01(\v2\x17.millrace.v1.TreeExtentR\x03was\x12\x16\n" +
+	"\x06inline\x18\x05 \x01(\bR\x06inline\"\xc8\x01\n" +
 	"\fTreeReplicas\x12\x18\n" +
 	"\asegment\x18\x01 \x01(\x04R\asegment\x12\x10\n" +
 	"\x03add\x18\x02 \x01(\tR\x03add\x124\n" +
@@ -6515,7 +6598,7 @@ const file_treestate_proto_rawDesc = "" +
 	"KIND_EVICT\x10\n" +
 	"\x12\x10\n" +
 	"\fKIND_DISCARD\x10\v\x12\x0f\n" +
-	"\vKIND_FORGET\x10\f\"\x8c\x03\n" +
+	"\vKIND_FORGET\x10\f\"\xbe\x03\n" +
 	"\vTreeSegment\x12\x16\n" +
 	"\x06volume\x18\x01 \x01(\x04R\x06volume\x12\x18\n" +
 	"\aworkers\x18\x02 \x03(\tR\aworkers\x12\x16\n" +
@@ -6531,7 +6614,8 @@ const file_treestate_proto_rawDesc = "" +
 	" \x01(\x10R\tchangedNs\x12\x1c\n" +
 	"\tcompacted\x18\v \x01(\bR\tcompacted\x12\x14\n" +
 	"\x05asked\x18\f \x01(\bR\x05asked\x128\n" +
-	"\bencoding\x18\r \x01(\v2\x1c.millrace.v1.SegmentEncodingR\bencoding\"}\n" +
+	"\bencoding\x18\r \x01(\v2\x1c.millrace.v1.SegmentEncodingR\bencoding\x120\n" +
+	"\x06inline\x18\x0e \x01(\v2\x18.millrace.v1.InlineBytesR\x06inline\"}\n" +
 	"\vTreeReplica\x12\x16\n" +
 	"\x06worker\x18\x01 \x01(\tR\x06worker\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\x04R\x02id\x12\x16\n" +
@@ -6669,7 +6753,7 @@ func file_treestate_proto_rawDescGZIP() []byte {
 }
 
 var file_treestate_proto_enumTypes = make([]protoimpl.EnumInfo, 5)
-var file_treestate_proto_msgTypes = make([]protoimpl.MessageInfo, 56)
+var file_treestate_proto_msgTypes = make([]protoimpl.MessageInfo, 57)
 var file_treestate_proto_goTypes = []any{
 	(SnapshotMethod)(0),      // 0: millrace.v1.SnapshotMethod
 	(TreeWriterStep_Kind)(0), // 1: millrace.v1.TreeWriterStep.Kind
@@ -6685,169 +6769,172 @@ var file_treestate_proto_goTypes = []any{
 	(*TreeRename)(nil),       // 11: millrace.v1.TreeRename
 	(*TreeSetAttr)(nil),      // 12: millrace.v1.TreeSetAttr
 	(*TreeCommit)(nil),       // 13: millrace.v1.TreeCommit
-	(*TreeWriterStep)(nil),   // 14: millrace.v1.TreeWriterStep
-	(*TreeRange)(nil),        // 15: millrace.v1.TreeRange
-	(*ByteRange)(nil),        // 16: millrace.v1.ByteRange
-	(*TreeKept)(nil),         // 17: millrace.v1.TreeKept
-	(*TreeExtent)(nil),       // 18: millrace.v1.TreeExtent
-	(*TreeSegments)(nil),     // 19: millrace.v1.TreeSegments
-	(*TreeSecondaries)(nil),  // 20: millrace.v1.TreeSecondaries
-	(*TreeSynced)(nil),       // 21: millrace.v1.TreeSynced
-	(*TreeMove)(nil),         // 22: millrace.v1.TreeMove
-	(*TreeReplicas)(nil),     // 23: millrace.v1.TreeReplicas
-	(*TreeEncode)(nil),       // 24: millrace.v1.TreeEncode
-	(*SegmentEncoding)(nil),  // 25: millrace.v1.SegmentEncoding
-	(*TreeBackup)(nil),       // 26: millrace.v1.TreeBackup
-	(*TreeBury)(nil),         // 27: millrace.v1.TreeBury
-	(*TreePurge)(nil),        // 28: millrace.v1.TreePurge
-	(*TreeLock)(nil),         // 29: millrace.v1.TreeLock
-	(*LockRange)(nil),        // 30: millrace.v1.LockRange
-	(*TreeMoveLocks)(nil),    // 31: millrace.v1.TreeMoveLocks
-	(*TreeResult)(nil),       // 32: millrace.v1.TreeResult
-	(*TreeInode)(nil),        // 33: millrace.v1.TreeInode
-	(*TreeContent)(nil),      // 34: millrace.v1.TreeContent
-	(*TreeVolume)(nil),       // 35: millrace.v1.TreeVolume
-	(*TreeRounds)(nil),       // 36: millrace.v1.TreeRounds
-	(*StoredObject)(nil),     // 37: millrace.v1.StoredObject
-	(*TreeBelow)(nil),        // 38: millrace.v1.TreeBelow
-	(*TreeAdopt)(nil),        // 39: millrace.v1.TreeAdopt
-	(*TreeKey)(nil),          // 40: millrace.v1.TreeKey
-	(*TreePinned)(nil),       // 41: millrace.v1.TreePinned
-	(*TreeState)(nil),        // 42: millrace.v1.TreeState
-	(*TreeBacklog)(nil),      // 43: millrace.v1.TreeBacklog
-	(*TreeKeySteps)(nil),     // 44: millrace.v1.TreeKeySteps
-	(*TreeKeyStep)(nil),      // 45: millrace.v1.TreeKeyStep
-	(*TreeSegment)(nil),      // 46: millrace.v1.TreeSegment
-	(*TreeReplica)(nil),      // 47: millrace.v1.TreeReplica
-	(*TreeSession)(nil),      // 48: millrace.v1.TreeSession
-	(*TreeSnapshot)(nil),     // 49: millrace.v1.TreeSnapshot
-	(*SnapshotTotals)(nil),   // 50: millrace.v1.SnapshotTotals
-	(*TreeSchedule)(nil),     // 51: millrace.v1.TreeSchedule
-	(*TreeSnapshotStep)(nil), // 52: millrace.v1.TreeSnapshotStep
-	(*TreeNodes)(nil),        // 53: millrace.v1.TreeNodes
-	(*TreeNode)(nil),         // 54: millrace.v1.TreeNode
-	(*TreeDraft)(nil),        // 55: millrace.v1.TreeDraft
-	(*Savepoint)(nil),        // 56: millrace.v1.Savepoint
-	(*TreeDraftStep)(nil),    // 57: millrace.v1.TreeDraftStep
-	nil,                      // 58: millrace.v1.TreeCommit.HeadersEntry
-	nil,                      // 59: millrace.v1.TreeSynced.LengthsEntry
-	nil,                      // 60: millrace.v1.TreeContent.HeadersEntry
-	(*AttrChange)(nil),       // 61: millrace.v1.AttrChange
-	(*ClientUpload)(nil),     // 62: millrace.v1.ClientUpload
-	(*DraftRef)(nil),         // 63: millrace.v1.DraftRef
-	(*Truncation)(nil),       // 64: millrace.v1.Truncation
-	(*ClientParts)(nil),      // 65: millrace.v1.ClientParts
-	(*Xattr)(nil),            // 66: millrace.v1.Xattr
+	(*InlineBytes)(nil),      // 14: millrace.v1.InlineBytes
+	(*TreeWriterStep)(nil),   // 15: millrace.v1.TreeWriterStep
+	(*TreeRange)(nil),        // 16: millrace.v1.TreeRange
+	(*ByteRange)(nil),        // 17: millrace.v1.ByteRange
+	(*TreeKept)(nil),         // 18: millrace.v1.TreeKept
+	(*TreeExtent)(nil),       // 19: millrace.v1.TreeExtent
+	(*TreeSegments)(nil),     // 20: millrace.v1.TreeSegments
+	(*TreeSecondaries)(nil),  // 21: millrace.v1.TreeSecondaries
+	(*TreeSynced)(nil),       // 22: millrace.v1.TreeSynced
+	(*TreeMove)(nil),         // 23: millrace.v1.TreeMove
+	(*TreeReplicas)(nil),     // 24: millrace.v1.TreeReplicas
+	(*TreeEncode)(nil),       // 25: millrace.v1.TreeEncode
+	(*SegmentEncoding)(nil),  // 26: millrace.v1.SegmentEncoding
+	(*TreeBackup)(nil),       // 27: millrace.v1.TreeBackup
+	(*TreeBury)(nil),         // 28: millrace.v1.TreeBury
+	(*TreePurge)(nil),        // 29: millrace.v1.TreePurge
+	(*TreeLock)(nil),         // 30: millrace.v1.TreeLock
+	(*LockRange)(nil),        // 31: millrace.v1.LockRange
+	(*TreeMoveLocks)(nil),    // 32: millrace.v1.TreeMoveLocks
+	(*TreeResult)(nil),       // 33: millrace.v1.TreeResult
+	(*TreeInode)(nil),        // 34: millrace.v1.TreeInode
+	(*TreeContent)(nil),      // 35: millrace.v1.TreeContent
+	(*TreeVolume)(nil),       // 36: millrace.v1.TreeVolume
+	(*TreeRounds)(nil),       // 37: millrace.v1.TreeRounds
+	(*StoredObject)(nil),     // 38: millrace.v1.StoredObject
+	(*TreeBelow)(nil),        // 39: millrace.v1.TreeBelow
+	(*TreeAdopt)(nil),        // 40: millrace.v1.TreeAdopt
+	(*TreeKey)(nil),          // 41: millrace.v1.TreeKey
+	(*TreePinned)(nil),       // 42: millrace.v1.TreePinned
+	(*TreeState)(nil),        // 43: millrace.v1.TreeState
+	(*TreeBacklog)(nil),      // 44: millrace.v1.TreeBacklog
+	(*TreeKeySteps)(nil),     // 45: millrace.v1.TreeKeySteps
+	(*TreeKeyStep)(nil),      // 46: millrace.v1.TreeKeyStep
+	(*TreeSegment)(nil),      // 47: millrace.v1.TreeSegment
+	(*TreeReplica)(nil),      // 48: millrace.v1.TreeReplica
+	(*TreeSession)(nil),      // 49: millrace.v1.TreeSession
+	(*TreeSnapshot)(nil),     // 50: millrace.v1.TreeSnapshot
+	(*SnapshotTotals)(nil),   // 51: millrace.v1.SnapshotTotals
+	(*TreeSchedule)(nil),     // 52: millrace.v1.TreeSchedule
+	(*TreeSnapshotStep)(nil), // 53: millrace.v1.TreeSnapshotStep
+	(*TreeNodes)(nil),        // 54: millrace.v1.TreeNodes
+	(*TreeNode)(nil),         // 55: millrace.v1.TreeNode
+	(*TreeDraft)(nil),        // 56: millrace.v1.TreeDraft
+	(*Savepoint)(nil),        // 57: millrace.v1.Savepoint
+	(*TreeDraftStep)(nil),    // 58: millrace.v1.TreeDraftStep
+	nil,                      // 59: millrace.v1.TreeCommit.HeadersEntry
+	nil,                      // 60: millrace.v1.TreeSynced.LengthsEntry
+	nil,                      // 61: millrace.v1.TreeContent.HeadersEntry
+	(*AttrChange)(nil),       // 62: millrace.v1.AttrChange
+	(*ClientUpload)(nil),     // 63: millrace.v1.ClientUpload
+	(*DraftRef)(nil),         // 64: millrace.v1.DraftRef
+	(*Truncation)(nil),       // 65: millrace.v1.Truncation
+	(*ClientParts)(nil),      // 66: millrace.v1.ClientParts
+	(*Xattr)(nil),            // 67: millrace.v1.Xattr
 }
 var file_treestate_proto_depIdxs = []int32{
 	6,   // 0: millrace.v1.TreeOp.stamp:type_name -> millrace.v1.Stamp
-	38,  // 1: millrace.v1.TreeOp.below:type_name -> millrace.v1.TreeBelow
+	39,  // 1: millrace.v1.TreeOp.below:type_name -> millrace.v1.TreeBelow
 	8,   // 2: millrace.v1.TreeOp.make:type_name -> millrace.v1.TreeMake
 	9,   // 3: millrace.v1.TreeOp.link:type_name -> millrace.v1.TreeLink
 	10,  // 4: millrace.v1.TreeOp.unlink:type_name -> millrace.v1.TreeUnlink
 	11,  // 5: millrace.v1.TreeOp.rename:type_name -> millrace.v1.TreeRename
 	12,  // 6: millrace.v1.TreeOp.set_attr:type_name -> millrace.v1.TreeSetAttr
 	13,  // 7: millrace.v1.TreeOp.commit:type_name -> millrace.v1.TreeCommit
-	48,  // 8: millrace.v1.TreeOp.open_session:type_name -> millrace.v1.TreeSession
-	19,  // 9: millrace.v1.TreeOp.segments:type_name -> millrace.v1.TreeSegments
-	28,  // 10: millrace.v1.TreeOp.purge:type_name -> millrace.v1.TreePurge
-	23,  // 11: millrace.v1.TreeOp.replicas:type_name -> millrace.v1.TreeReplicas
-	26,  // 12: millrace.v1.TreeOp.backup:type_name -> millrace.v1.TreeBackup
-	27,  // 13: millrace.v1.TreeOp.bury:type_name -> millrace.v1.TreeBury
-	29,  // 14: millrace.v1.TreeOp.lock:type_name -> millrace.v1.TreeLock
-	31,  // 15: millrace.v1.TreeOp.move_locks:type_name -> millrace.v1.TreeMoveLocks
-	44,  // 16: millrace.v1.TreeOp.key_steps:type_name -> millrace.v1.TreeKeySteps
-	52,  // 17: millrace.v1.TreeOp.snapshot:type_name -> millrace.v1.TreeSnapshotStep
-	24,  // 18: millrace.v1.TreeOp.encode:type_name -> millrace.v1.TreeEncode
-	14,  // 19: millrace.v1.TreeOp.writer_step:type_name -> millrace.v1.TreeWriterStep
-	15,  // 20: millrace.v1.TreeOp.range:type_name -> millrace.v1.TreeRange
-	57,  // 21: millrace.v1.TreeOp.draft_step:type_name -> millrace.v1.TreeDraftStep
+	49,  // 8: millrace.v1.TreeOp.open_session:type_name -> millrace.v1.TreeSession
+	20,  // 9: millrace.v1.TreeOp.segments:type_name -> millrace.v1.TreeSegments
+	29,  // 10: millrace.v1.TreeOp.purge:type_name -> millrace.v1.TreePurge
+	24,  // 11: millrace.v1.TreeOp.replicas:type_name -> millrace.v1.TreeReplicas
+	27,  // 12: millrace.v1.TreeOp.backup:type_name -> millrace.v1.TreeBackup
+	28,  // 13: millrace.v1.TreeOp.bury:type_name -> millrace.v1.TreeBury
+	30,  // 14: millrace.v1.TreeOp.lock:type_name -> millrace.v1.TreeLock
+	32,  // 15: millrace.v1.TreeOp.move_locks:type_name -> millrace.v1.TreeMoveLocks
+	45,  // 16: millrace.v1.TreeOp.key_steps:type_name -> millrace.v1.TreeKeySteps
+	53,  // 17: millrace.v1.TreeOp.snapshot:type_name -> millrace.v1.TreeSnapshotStep
+	25,  // 18: millrace.v1.TreeOp.encode:type_name -> millrace.v1.TreeEncode
+	15,  // 19: millrace.v1.TreeOp.writer_step:type_name -> millrace.v1.TreeWriterStep
+	16,  // 20: millrace.v1.TreeOp.range:type_name -> millrace.v1.TreeRange
+	58,  // 21: millrace.v1.TreeOp.draft_step:type_name -> millrace.v1.TreeDraftStep
 	7,   // 22: millrace.v1.TreeMake.at:type_name -> millrace.v1.TreeName
-	61,  // 23: millrace.v1.TreeMake.attr:type_name -> millrace.v1.AttrChange
+	62,  // 23: millrace.v1.TreeMake.attr:type_name -> millrace.v1.AttrChange
 	7,   // 24: millrace.v1.TreeLink.at:type_name -> millrace.v1.TreeName
 	7,   // 25: millrace.v1.TreeUnlink.at:type_name -> millrace.v1.TreeName
 	7,   // 26: millrace.v1.TreeRename.from:type_name -> millrace.v1.TreeName
 	7,   // 27: millrace.v1.TreeRename.to:type_name -> millrace.v1.TreeName
-	61,  // 28: millrace.v1.TreeSetAttr.attr:type_name -> millrace.v1.AttrChange
+	62,  // 28: millrace.v1.TreeSetAttr.attr:type_name -> millrace.v1.AttrChange
 	7,   // 29: millrace.v1.TreeSetAttr.at:type_name -> millrace.v1.TreeName
 	7,   // 30: millrace.v1.TreeCommit.at:type_name -> millrace.v1.TreeName
-	18,  // 31: millrace.v1.TreeCommit.extents:type_name -> millrace.v1.TreeExtent
-	61,  // 32: millrace.v1.TreeCommit.attr:type_name -> millrace.v1.AttrChange
-	58,  // 33: millrace.v1.TreeCommit.headers:type_name -> millrace.v1.TreeCommit.HeadersEntry
-	21,  // 34: millrace.v1.TreeCommit.synced:type_name -> millrace.v1.TreeSynced
-	62,  // 35: millrace.v1.TreeCommit.upload:type_name -> millrace.v1.ClientUpload
-	16,  // 36: millrace.v1.TreeCommit.hole:type_name -> millrace.v1.ByteRange
-	63,  // 37: millrace.v1.TreeCommit.ref:type_name -> millrace.v1.DraftRef
-	64,  // 38: millrace.v1.TreeCommit.truncation:type_name -> millrace.v1.Truncation
-	37,  // 39: millrace.v1.TreeCommit.staged:type_name -> millrace.v1.StoredObject
-	1,   // 40: millrace.v1.TreeWriterStep.kind:type_name -> millrace.v1.TreeWriterStep.Kind
-	2,   // 41: millrace.v1.TreeRange.kind:type_name -> millrace.v1.TreeRange.Kind
-	16,  // 42: millrace.v1.TreeRange.range:type_name -> millrace.v1.ByteRange
-	61,  // 43: millrace.v1.TreeRange.attr:type_name -> millrace.v1.AttrChange
-	33,  // 44: millrace.v1.TreeKept.inode:type_name -> millrace.v1.TreeInode
-	21,  // 45: millrace.v1.TreeSegments.synced:type_name -> millrace.v1.TreeSynced
-	22,  // 46: millrace.v1.TreeSegments.moves:type_name -> millrace.v1.TreeMove
-	20,  // 47: millrace.v1.TreeSegments.secondaries:type_name -> millrace.v1.TreeSecondaries
-	59,  // 48: millrace.v1.TreeSynced.lengths:type_name -> millrace.v1.TreeSynced.LengthsEntry
-	18,  // 49: millrace.v1.TreeMove.to:type_name -> millrace.v1.TreeExtent
-	18,  // 50: millrace.v1.TreeMove.was:type_name -> millrace.v1.TreeExtent
-	47,  // 51: millrace.v1.TreeReplicas.verified:type_name -> millrace.v1.TreeReplica
-	47,  // 52: millrace.v1.TreeReplicas.drop:type_name -> millrace.v1.TreeReplica
-	25,  // 53: millrace.v1.TreeEncode.encoding:type_name -> millrace.v1.SegmentEncoding
-	30,  // 54: millrace.v1.TreeLock.ranges:type_name -> millrace.v1.LockRange
-	33,  // 55: millrace.v1.TreeResult.inode:type_name -> millrace.v1.TreeInode
-	30,  // 56: millrace.v1.TreeResult.conflict:type_name -> millrace.v1.LockRange
-	64,  // 57: millrace.v1.TreeInode.truncations:type_name -> millrace.v1.Truncation
-	16,  // 58: millrace.v1.TreeInode.reservations:type_name -> millrace.v1.ByteRange
-	60,  // 59: millrace.v1.TreeContent.headers:type_name -> millrace.v1.TreeContent.HeadersEntry
-	65,  // 60: millrace.v1.TreeContent.parts:type_name -> millrace.v1.ClientParts
-	37,  // 61: millrace.v1.TreeContent.origin:type_name -> millrace.v1.StoredObject
-	36,  // 62: millrace.v1.TreeVolume.rounds:type_name -> millrace.v1.TreeRounds
-	39,  // 63: millrace.v1.TreeBelow.names:type_name -> millrace.v1.TreeAdopt
-	37,  // 64: millrace.v1.TreeAdopt.object:type_name -> millrace.v1.StoredObject
-	61,  // 65: millrace.v1.TreeAdopt.attr:type_name -> millrace.v1.AttrChange
-	42,  // 66: millrace.v1.TreeKey.stored:type_name -> millrace.v1.TreeState
-	43,  // 67: millrace.v1.TreeKey.pending:type_name -> millrace.v1.TreeBacklog
-	43,  // 68: millrace.v1.TreeKey.next:type_name -> millrace.v1.TreeBacklog
-	41,  // 69: millrace.v1.TreeKey.pinned:type_name -> millrace.v1.TreePinned
-	33,  // 70: millrace.v1.TreePinned.inode:type_name -> millrace.v1.TreeInode
-	66,  // 71: millrace.v1.TreePinned.xattrs:type_name -> millrace.v1.Xattr
-	42,  // 72: millrace.v1.TreePinned.state:type_name -> millrace.v1.TreeState
-	43,  // 73: millrace.v1.TreePinned.next:type_name -> millrace.v1.TreeBacklog
-	45,  // 74: millrace.v1.TreeKeySteps.steps:type_name -> millrace.v1.TreeKeyStep
-	3,   // 75: millrace.v1.TreeKeyStep.kind:type_name -> millrace.v1.TreeKeyStep.Kind
-	42,  // 76: millrace.v1.TreeKeyStep.state:type_name -> millrace.v1.TreeState
-	37,  // 77: millrace.v1.TreeKeyStep.object:type_name -> millrace.v1.StoredObject
-	47,  // 78: millrace.v1.TreeSegment.replicas:type_name -> millrace.v1.TreeReplica
-	25,  // 79: millrace.v1.TreeSegment.encoding:type_name -> millrace.v1.SegmentEncoding
-	7,   // 80: millrace.v1.TreeSnapshot.at:type_name -> millrace.v1.TreeName
-	0,   // 81: millrace.v1.TreeSnapshot.method:type_name -> millrace.v1.SnapshotMethod
-	50,  // 82: millrace.v1.TreeSnapshot.totals:type_name -> millrace.v1.SnapshotTotals
-	0,   // 83: millrace.v1.TreeSchedule.method:type_name -> millrace.v1.SnapshotMethod
-	51,  // 84: millrace.v1.TreeSnapshotStep.schedule:type_name -> millrace.v1.TreeSchedule
-	49,  // 85: millrace.v1.TreeSnapshotStep.submit:type_name -> millrace.v1.TreeSnapshot
-	53,  // 86: millrace.v1.TreeSnapshotStep.add:type_name -> millrace.v1.TreeNodes
-	54,  // 87: millrace.v1.TreeSnapshotStep.replace:type_name -> millrace.v1.TreeNode
-	50,  // 88: millrace.v1.TreeSnapshotStep.publish:type_name -> millrace.v1.SnapshotTotals
-	32,  // 89: millrace.v1.TreeSnapshotStep.fail:type_name -> millrace.v1.TreeResult
-	32,  // 90: millrace.v1.TreeSnapshotStep.skip:type_name -> millrace.v1.TreeResult
-	54,  // 91: millrace.v1.TreeNodes.nodes:type_name -> millrace.v1.TreeNode
-	33,  // 92: millrace.v1.TreeNode.inode:type_name -> millrace.v1.TreeInode
-	66,  // 93: millrace.v1.TreeNode.xattrs:type_name -> millrace.v1.Xattr
-	37,  // 94: millrace.v1.TreeNode.origin:type_name -> millrace.v1.StoredObject
-	56,  // 95: millrace.v1.TreeDraft.savepoint:type_name -> millrace.v1.Savepoint
-	32,  // 96: millrace.v1.TreeDraft.result:type_name -> millrace.v1.TreeResult
-	4,   // 97: millrace.v1.TreeDraftStep.kind:type_name -> millrace.v1.TreeDraftStep.Kind
-	63,  // 98: millrace.v1.TreeDraftStep.ref:type_name -> millrace.v1.DraftRef
-	56,  // 99: millrace.v1.TreeDraftStep.savepoint:type_name -> millrace.v1.Savepoint
-	16,  // 100: millrace.v1.TreeDraftStep.holes:type_name -> millrace.v1.ByteRange
-	18,  // 101: millrace.v1.TreeDraftStep.extents:type_name -> millrace.v1.TreeExtent
-	21,  // 102: millrace.v1.TreeDraftStep.synced:type_name -> millrace.v1.TreeSynced
-	103, // [103:103] is the sub-list for method output_type
-	103, // [103:103] is the sub-list for method input_type
-	103, // [103:103] is the sub-list for extension type_name
-	103, // [103:103] is the sub-list for extension extendee
-	0,   // [0:103] is the sub-list for field type_name
+	19,  // 31: millrace.v1.TreeCommit.extents:type_name -> millrace.v1.TreeExtent
+	62,  // 32: millrace.v1.TreeCommit.attr:type_name -> millrace.v1.AttrChange
+	59,  // 33: millrace.v1.TreeCommit.headers:type_name -> millrace.v1.TreeCommit.HeadersEntry
+	22,  // 34: millrace.v1.TreeCommit.synced:type_name -> millrace.v1.TreeSynced
+	63,  // 35: millrace.v1.TreeCommit.upload:type_name -> millrace.v1.ClientUpload
+	17,  // 36: millrace.v1.TreeCommit.hole:type_name -> millrace.v1.ByteRange
+	64,  // 37: millrace.v1.TreeCommit.ref:type_name -> millrace.v1.DraftRef
+	14,  // 38: millrace.v1.TreeCommit.inline:type_name -> millrace.v1.InlineBytes
+	65,  // 39: millrace.v1.TreeCommit.truncation:type_name -> millrace.v1.Truncation
+	38,  // 40: millrace.v1.TreeCommit.staged:type_name -> millrace.v1.StoredObject
+	1,   // 41: millrace.v1.TreeWriterStep.kind:type_name -> millrace.v1.TreeWriterStep.Kind
+	2,   // 42: millrace.v1.TreeRange.kind:type_name -> millrace.v1.TreeRange.Kind
+	17,  // 43: millrace.v1.TreeRange.range:type_name -> millrace.v1.ByteRange
+	62,  // 44: millrace.v1.TreeRange.attr:type_name -> millrace.v1.AttrChange
+	34,  // 45: millrace.v1.TreeKept.inode:type_name -> millrace.v1.TreeInode
+	22,  // 46: millrace.v1.TreeSegments.synced:type_name -> millrace.v1.TreeSynced
+	23,  // 47: millrace.v1.TreeSegments.moves:type_name -> millrace.v1.TreeMove
+	21,  // 48: millrace.v1.TreeSegments.secondaries:type_name -> millrace.v1.TreeSecondaries
+	60,  // 49: millrace.v1.TreeSynced.lengths:type_name -> millrace.v1.TreeSynced.LengthsEntry
+	19,  // 50: millrace.v1.TreeMove.to:type_name -> millrace.v1.TreeExtent
+	19,  // 51: millrace.v1.TreeMove.was:type_name -> millrace.v1.TreeExtent
+	48,  // 52: millrace.v1.TreeReplicas.verified:type_name -> millrace.v1.TreeReplica
+	48,  // 53: millrace.v1.TreeReplicas.drop:type_name -> millrace.v1.TreeReplica
+	26,  // 54: millrace.v1.TreeEncode.encoding:type_name -> millrace.v1.SegmentEncoding
+	31,  // 55: millrace.v1.TreeLock.ranges:type_name -> millrace.v1.LockRange
+	34,  // 56: millrace.v1.TreeResult.inode:type_name -> millrace.v1.TreeInode
+	31,  // 57: millrace.v1.TreeResult.conflict:type_name -> millrace.v1.LockRange
+	65,  // 58: millrace.v1.TreeInode.truncations:type_name -> millrace.v1.Truncation
+	17,  // 59: millrace.v1.TreeInode.reservations:type_name -> millrace.v1.ByteRange
+	61,  // 60: millrace.v1.TreeContent.headers:type_name -> millrace.v1.TreeContent.HeadersEntry
+	66,  // 61: millrace.v1.TreeContent.parts:type_name -> millrace.v1.ClientParts
+	38,  // 62: millrace.v1.TreeContent.origin:type_name -> millrace.v1.StoredObject
+	37,  // 63: millrace.v1.TreeVolume.rounds:type_name -> millrace.v1.TreeRounds
+	40,  // 64: millrace.v1.TreeBelow.names:type_name -> millrace.v1.TreeAdopt
+	38,  // 65: millrace.v1.TreeAdopt.object:type_name -> millrace.v1.StoredObject
+	62,  // 66: millrace.v1.TreeAdopt.attr:type_name -> millrace.v1.AttrChange
+	43,  // 67: millrace.v1.TreeKey.stored:type_name -> millrace.v1.TreeState
+	44,  // 68: millrace.v1.TreeKey.pending:type_name -> millrace.v1.TreeBacklog
+	44,  // 69: millrace.v1.TreeKey.next:type_name -> millrace.v1.TreeBacklog
+	42,  // 70: millrace.v1.TreeKey.pinned:type_name -> millrace.v1.TreePinned
+	34,  // 71: millrace.v1.TreePinned.inode:type_name -> millrace.v1.TreeInode
+	67,  // 72: millrace.v1.TreePinned.xattrs:type_name -> millrace.v1.Xattr
+	43,  // 73: millrace.v1.TreePinned.state:type_name -> millrace.v1.TreeState
+	44,  // 74: millrace.v1.TreePinned.next:type_name -> millrace.v1.TreeBacklog
+	46,  // 75: millrace.v1.TreeKeySteps.steps:type_name -> millrace.v1.TreeKeyStep
+	3,   // 76: millrace.v1.TreeKeyStep.kind:type_name -> millrace.v1.TreeKeyStep.Kind
+	43,  // 77: millrace.v1.TreeKeyStep.state:type_name -> millrace.v1.TreeState
+	38,  // 78: millrace.v1.TreeKeyStep.object:type_name -> millrace.v1.StoredObject
+	48,  // 79: millrace.v1.TreeSegment.replicas:type_name -> millrace.v1.TreeReplica
+	26,  // 80: millrace.v1.TreeSegment.encoding:type_name -> millrace.v1.SegmentEncoding
+	14,  // 81: millrace.v1.TreeSegment.inline:type_name -> millrace.v1.InlineBytes
+	7,   // 82: millrace.v1.TreeSnapshot.at:type_name -> millrace.v1.TreeName
+	0,   // 83: millrace.v1.TreeSnapshot.method:type_name -> millrace.v1.SnapshotMethod
+	51,  // 84: millrace.v1.TreeSnapshot.totals:type_name -> millrace.v1.SnapshotTotals
+	0,   // 85: millrace.v1.TreeSchedule.method:type_name -> millrace.v1.SnapshotMethod
+	52,  // 86: millrace.v1.TreeSnapshotStep.schedule:type_name -> millrace.v1.TreeSchedule
+	50,  // 87: millrace.v1.TreeSnapshotStep.submit:type_name -> millrace.v1.TreeSnapshot
+	54,  // 88: millrace.v1.TreeSnapshotStep.add:type_name -> millrace.v1.TreeNodes
+	55,  // 89: millrace.v1.TreeSnapshotStep.replace:type_name -> millrace.v1.TreeNode
+	51,  // 90: millrace.v1.TreeSnapshotStep.publish:type_name -> millrace.v1.SnapshotTotals
+	33,  // 91: millrace.v1.TreeSnapshotStep.fail:type_name -> millrace.v1.TreeResult
+	33,  // 92: millrace.v1.TreeSnapshotStep.skip:type_name -> millrace.v1.TreeResult
+	55,  // 93: millrace.v1.TreeNodes.nodes:type_name -> millrace.v1.TreeNode
+	34,  // 94: millrace.v1.TreeNode.inode:type_name -> millrace.v1.TreeInode
+	67,  // 95: millrace.v1.TreeNode.xattrs:type_name -> millrace.v1.Xattr
+	38,  // 96: millrace.v1.TreeNode.origin:type_name -> millrace.v1.StoredObject
+	57,  // 97: millrace.v1.TreeDraft.savepoint:type_name -> millrace.v1.Savepoint
+	33,  // 98: millrace.v1.TreeDraft.result:type_name -> millrace.v1.TreeResult
+	4,   // 99: millrace.v1.TreeDraftStep.kind:type_name -> millrace.v1.TreeDraftStep.Kind
+	64,  // 100: millrace.v1.TreeDraftStep.ref:type_name -> millrace.v1.DraftRef
+	57,  // 101: millrace.v1.TreeDraftStep.savepoint:type_name -> millrace.v1.Savepoint
+	17,  // 102: millrace.v1.TreeDraftStep.holes:type_name -> millrace.v1.ByteRange
+	19,  // 103: millrace.v1.TreeDraftStep.extents:type_name -> millrace.v1.TreeExtent
+	22,  // 104: millrace.v1.TreeDraftStep.synced:type_name -> millrace.v1.TreeSynced
+	105, // [105:105] is the sub-list for method output_type
+	105, // [105:105] is the sub-list for method input_type
+	105, // [105:105] is the sub-list for extension type_name
+	105, // [105:105] is the sub-list for extension extendee
+	0,   // [0:105] is the sub-list for field type_name
 }
 
 func init() { file_treestate_proto_init() }
@@ -6882,7 +6969,7 @@ func file_treestate_proto_init() {
 	}
 	file_treestate_proto_msgTypes[2].OneofWrappers = []any{}
 	file_treestate_proto_msgTypes[8].OneofWrappers = []any{}
-	file_treestate_proto_msgTypes[47].OneofWrappers = []any{
+	file_treestate_proto_msgTypes[48].OneofWrappers = []any{
 		(*TreeSnapshotStep_Submit)(nil),
 		(*TreeSnapshotStep_Begin)(nil),
 		(*TreeSnapshotStep_Seen)(nil),
@@ -6896,14 +6983,14 @@ func file_treestate_proto_init() {
 		(*TreeSnapshotStep_Skip)(nil),
 		(*TreeSnapshotStep_Unschedule)(nil),
 	}
-	file_treestate_proto_msgTypes[51].OneofWrappers = []any{}
+	file_treestate_proto_msgTypes[52].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_treestate_proto_rawDesc), len(file_treestate_proto_rawDesc)),
 			NumEnums:      5,
-			NumMessages:   56,
+			NumMessages:   57,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -10,6 +10,14 @@ const (
 	MaxSegment = 64 << 20
 )
 
+// Bytes that go to the masters with their commit are inline.
+const (
+	// MaxInline bounds those of one commit.
+	MaxInline = 16 << 10
+	// InlineSegment is their segment until they are committed. They are its only record, at position 0.
+	InlineSegment = 1<<64 - 1
+)
+
 // MinFreeSpace is the space for segments below which a disk counts as full, in bytes. It is more than one write.
 const MinFreeSpace = 2 << 20
 

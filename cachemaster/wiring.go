@@ -174,7 +174,7 @@ func (m *instance) wireServices() {
 		Raft: m.raft, Store: m.store, Members: m.members, Workers: m.workers, UseFeature: m.features.Use, CheckFeature: m.features.Check,
 		Stored: m.editor.Stored, Invalidations: m.invalidations, BackupKeep: cfg.BackupKeep.Std(), Clock: m.clock, Log: m.log,
 		Namespace: m.ns, Stores: m.stores, DirTime: m.dirTimes.ModTime, UseIfKnown: m.features.UseIfKnown, Modes: m.modes, Secure: m.deps.Security.On,
-		Began: m.features.Began, History: m.history, DirLeases: m.dirLeases, RepairBandwidth: int64(cfg.RepairBandwidth),
+		Began: m.features.Began, History: m.history, DirLeases: m.dirLeases, RepairBandwidth: int64(cfg.RepairBandwidth), Majority: m.raft.Node.Majority,
 		Uncover: func(ctx context.Context, mount fsm.Mount) error { return m.mounts.Uncover(ctx, mount) }, // which is made later
 	})
 	m.snapshots = snapshots.New(snapshots.Deps{

@@ -28,6 +28,8 @@ type Copies struct {
 	// good shards count as three copies, five as two, and four as one.
 	EncodedBytes int64 `json:"encoded_bytes"`
 	SavedBytes   int64 `json:"saved_bytes"`
+	// InlineBytes of Bytes were just written, and are on the masters until a worker has them.
+	InlineBytes int64 `json:"inline_bytes"`
 }
 
 // WorkerCopy is the part of a file that lies in one worker's replicas of one state.
@@ -55,7 +57,7 @@ func (c *Client) Copies(ctx context.Context, p string) (Copies, error) {
 		return leader.ExplainUnknown(ctx, cc, err)
 	})
 	all := Copies{Wanted: int(r.GetWanted()), Usable: int(r.GetUsable()), Workers: []WorkerCopy{}, Bytes: r.GetBytes(), Partial: r.GetPartial()}
-	all.EncodedBytes, all.SavedBytes = r.GetEncodedBytes(), r.GetSavedBytes()
+	all.EncodedBytes, all.SavedBytes, all.InlineBytes = r.GetEncodedBytes(), r.GetSavedBytes(), r.GetInlineBytes()
 	for _, w := range r.GetWorkers() {
 		all.Workers = append(all.Workers, WorkerCopy{w.GetWorker(), w.GetDomain(), w.GetState(), w.GetBytes(), w.GetShards()})
 	}

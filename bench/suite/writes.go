@@ -60,7 +60,7 @@ func back(s Sizes) []work.Row {
 	rows := []work.Row{
 		flushed(big, system.MinIO, timesClient(0.8).In(work.Flushed), synced),
 		flushed(small, system.Versity, timesClient(0.6).In(work.Flushed), score.Requests(score.Puts).In(work.Flushed).AtMost(1), rate.Beside(peer).AtLeast(1.5)),
-		row("append", work.ShorterForPeers(work.Append(serial), work.Append(serial/10)), synced),
+		row("append", work.ShorterForPeers(settled(s, work.Append(serial)), work.Append(serial/10)), synced),
 	}
 	for _, w := range smallFiles(s) { // without the peers that wait for the bucket
 		rows = append(rows, work.Row{
@@ -89,15 +89,19 @@ type smallWork struct {
 func smallFiles(s Sizes) []smallWork {
 	tiny, tree, own := rig.Small(s.count(3000, 2), 4<<10), rig.SourceTree(s.count(2000, 2)), work.OwnDirectories(s.count(16_000, 1), 0)
 	return []smallWork{
-		{"tiny", work.Write(tiny, 1), 1.5, 0.6},
+		{"tiny", settled(s, work.Write(tiny, 1)), 1.5, 0.6},
 		{"read-back", afterWriting(tiny, work.Steps(work.InOrder(tiny), work.Compare(tiny))), 1, 0.5},
-		{"untar", work.Untar(tree), 1.5, 0.6},
+		{"untar", settled(s, work.Untar(tree)), 1.5, 0.6},
 		{"create", work.Create(own), 1, 0.5},
 		{"rename", afterWriting(own, work.Rename(own)), 1, 0.5},
 		{"unlink", afterWriting(own, work.Unlink(own)), 1, 0.5},
 		{"import-pandas", work.ImportPandas(s.count(10, 1)), 1.2, 1.2},
 		{"git-status", work.GitStatus(tree, s.count(20, 1)), 1.2, 1.2},
 	}
+}
+
+func settled(s Sizes, w work.Workload) work.Workload {
+	return work.Steps(work.Settle(min(s.duration(10*time.Second), 2500*time.Millisecond)), w)
 }
 
 func afterWriting(d rig.Dataset, w work.Workload) work.Workload {
@@ -127,7 +131,7 @@ func native(s Sizes) []work.Row {
 		rows = append(rows, row(w.name, w.work, timesJuiceFS(w.oneCopy, w.threeCopies)...))
 	}
 	return append(rows,
-		row("append", work.Append(serial), timesJuiceFS(2, 1)...),
+		row("append", settled(s, work.Append(serial)), timesJuiceFS(2, 1)...),
 		row("lock", work.Lock(serial)),
 		row("read", firstRead, timesDisk(0.95), score.CPU().AtMost(0.02)),
 		scenario.Repair(s.bytes(size.GiB)),

@@ -10,10 +10,13 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"time"
 
 	"golang.org/x/sys/unix"
 
 	"millrace/bench/rig"
+	"millrace/bench/score"
+	"millrace/internal/wait"
 )
 
 // Flushed is the phase of WriteBack that ends when the bucket has everything.
@@ -32,6 +35,18 @@ func writer(ctx context.Context, t *Turn, d rig.Dataset, threads int) func() err
 // Write is timed until the last close has returned. A single file gets an fsync.
 func Write(d rig.Dataset, threads int) Workload {
 	return Steps(func(ctx context.Context, t *Turn) error { return t.Measure(ctx, Size(d), writer(ctx, t, d, threads)) }, Compare(d))
+}
+
+// Settle has Millrace write a file, and wait for a time. The first write to a new cluster activates features, of
+// which its workers hear within two seconds.
+func Settle(pause time.Duration) Workload {
+	return func(ctx context.Context, t *Turn) error {
+		if t.Kind != score.Ours {
+			return nil
+		}
+		name := filepath.Join(t.Roots[0], "first")
+		return cmp.Or(os.WriteFile(name, []byte("first"), 0o644), os.Remove(name), wait.For(ctx, pause))
+	}
 }
 
 // Place writes a set as a preparation. It neither reads the set nor waits for its upload.

@@ -20,7 +20,7 @@
 //     appends follow it.
 //   - Extents enter a segment only while its primary's session holds it, and only where a quorum
 //     of its replicas has synced them. A commit may take those of its savepoint later. Moving them
-//     changes no byte and no version.
+//     changes no byte and no version. The exception is an inline segment, whose bytes are in the tables (inline.go).
 //   - The replicas of a segment that is not held and has no extents get tombstones, which last until
 //     their workers confirm them. Those that a backup names are retained first.
 //   - No operation takes the last good replica from a segment that has extents, nor the last

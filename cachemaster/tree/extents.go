@@ -51,6 +51,8 @@ func (t *Tx) cutOut(content uint64, span block.Span, hole block.Extent) block.Sp
 func (c *change) insert(content uint64, span block.Span) error {
 	if span.IsSaved() {
 		return c.insertSaved(content, span)
+	} else if span.Segment == block.InlineSegment {
+		return c.insertInline(content, span)
 	}
 	s := c.Segment(span.Segment)
 	if !c.isHolder(s) || s.GetVolume() != c.op.GetVolume() {
@@ -102,7 +104,7 @@ func (c *change) move(op *api.TreeMove) error {
 		return errs.Errorf(errs.Invalid, "the move from segment %d is not valid", op.GetFrom())
 	}
 	if target := c.Segment(to.Segment); c.isHolder(target) {
-		target.Compacted, target.Asked = true, target.GetAsked() || from.GetAsked()
+		target.Compacted, target.Asked = target.GetCompacted() || !op.GetInline(), target.GetAsked() || from.GetAsked()
 		c.saveSegment(to.Segment, target)
 	}
 	c.changedNs = from.GetChangedNs()

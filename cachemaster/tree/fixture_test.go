@@ -211,6 +211,13 @@ func (f *fixture) extent(offset int64, data string) *api.TreeExtent {
 	return e
 }
 
+// inline adds data to the bytes of a commit.
+func inline(c *api.TreeCommit, offset int64, data string) *api.TreeExtent {
+	skip := int64(len(c.GetInline().GetData()))
+	c.Inline = wire.FromInline(append(c.GetInline().GetData(), data...))
+	return &api.TreeExtent{Offset: offset, Length: int64(len(data)), Segment: block.InlineSegment, Skip: skip, Stride: block.MaxInline}
+}
+
 // write returns a commit of data to a file in the root.
 func (f *fixture) write(name string, offset int64, data string, changes ...func(*api.TreeCommit)) *api.TreeOp {
 	c := &api.TreeCommit{At: at(f.root, name), Extents: []*api.TreeExtent{f.extent(offset, data)}, Size: offset + int64(len(data))}
@@ -238,6 +245,9 @@ func (f *fixture) read(n Inode) (string, error) {
 }
 
 func (f *fixture) bytesOf(s block.Span) []byte {
+	if data, ok := wire.InlinePart(f.Segment(s.Segment).GetInline(), s); ok {
+		return data
+	}
 	data := make([]byte, s.Length)
 	for i := range s.Length {
 		data[i] = f.disk[s.Segment][s.Position+(s.Skip+i)/s.Stride*(block.RecordHeader+s.Stride)+block.RecordHeader+(s.Skip+i)%s.Stride]
@@ -249,7 +259,9 @@ func (f *fixture) bytesOf(s block.Span) []byte {
 func (f *fixture) compaction(from uint64) *api.TreeSegments {
 	op := &api.TreeSegments{}
 	for content, s := range f.SpansIn(from, 0, 0) {
-		op.Moves = append(op.Moves, &api.TreeMove{Content: content, From: from, Was: wire.FromSpan(s), To: f.extent(s.Offset, string(f.bytesOf(s)))})
+		op.Moves = append(op.Moves, &api.TreeMove{
+			Content: content, From: from, Was: wire.FromSpan(s), To: f.extent(s.Offset, string(f.bytesOf(s))), Inline: IsInline(f.Segment(from)),
+		})
 	}
 	op.Synced = f.synced(append([]string{worker}, f.secondaries...)...)
 	return op
@@ -304,7 +316,7 @@ func (f *fixture) checkInvariants() {
 	}
 	for k := range f.scan("", "") {
 		switch id := number(k[1:]); k[0] {
-		case bySegment, holds, entries, xattrs:
+		case bySegment, holds, inlined, entries, xattrs:
 			f.require(d.keys[k], "the row %q is left over", k)
 			delete(d.keys, k)
 		case contents, extents, families:
@@ -353,6 +365,9 @@ func (f *fixture) checkSegments(d *derived) {
 		f.require(s.GetLive() == d.bytes[id], "segment %d is %v, and has %d bytes in extents", id, s, d.bytes[id])
 		f.require(s.GetLive() > 0 || s.GetHolder() != 0, "nothing needs segment %d", id)
 		f.require(Encoded(s) || f.get(tombstoneKey(worker, id)) == nil, "segment %d has a tombstone", id)
+		if IsInline(s) {
+			d.keys[key(inlined, id)] = true
+		}
 		if s.GetHolder() != 0 {
 			f.require(f.Session(s.GetHolder()) != nil, "the holder of segment %d has ended", id)
 			d.keys[key(holds, s.GetHolder(), id)] = true

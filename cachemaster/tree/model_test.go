@@ -251,7 +251,11 @@ func (m *model) writeBoth(op *api.TreeCommit, file *os.File, size int64) (overwr
 	}
 	for range m.rng.IntN(4) {
 		data := m.text(pick(m, stride, 2*stride, 1+m.rng.IntN(3*stride)))
-		op.Extents = append(op.Extents, m.extent(op.GetSize(), data))
+		if m.rng.IntN(4) == 0 {
+			op.Extents = append(op.Extents, inline(op, op.GetSize(), data))
+		} else {
+			op.Extents = append(op.Extents, m.extent(op.GetSize(), data))
+		}
 		_, err := file.WriteAt([]byte(data), op.GetSize()+shift)
 		must.OK(m.t, err)
 		overwrites = overwrites || op.GetSize()+shift < size

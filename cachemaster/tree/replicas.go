@@ -34,8 +34,8 @@ func (c *change) changeReplicas(op *api.TreeReplicas) error {
 	switch {
 	case s == nil:
 		return errs.Errorf(errs.NotFound, "segment %d was freed", id)
-	case s.GetHolder() != 0 && len(op.GetDrop()) > 0, len(op.GetAdd()) > maxID:
-		return errs.Errorf(errs.Invalid, "segment %d is held, or the worker's ID is too long", id)
+	case s.GetHolder() != 0 && len(op.GetDrop()) > 0, IsInline(s), len(op.GetAdd()) > maxID:
+		return errs.Errorf(errs.Invalid, "segment %d is held or inline, or the worker's ID is too long", id)
 	case op.GetAdd() != "" && (Encoded(s) != (op.GetShard() != 0) || op.GetShard() > block.Shards):
 		return errs.Errorf(errs.Stale, "the layout of segment %d has no shard %d", id, op.GetShard())
 	case op.GetAdd() != "":

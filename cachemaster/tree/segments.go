@@ -100,8 +100,8 @@ func (c *change) noteSynced(reports []*api.TreeSynced) {
 	}
 }
 
-// checkQuorums refuses extents that too few undamaged replicas have synced. The result names their
-// segments, so that the primary can write them again. What else is wrong with them, insert finds.
+// checkQuorums refuses extents that too few undamaged replicas have synced, and inline ones that cannot be taken.
+// The result names their segments, so that the primary can write them again. What else is wrong with them, insert finds.
 func (c *change) checkQuorums(extents []*api.TreeExtent) error {
 	reach := make(map[uint64]int64)
 	for _, e := range extents {
@@ -116,7 +116,7 @@ func (c *change) checkQuorums(extents []*api.TreeExtent) error {
 				synced++
 			}
 		}
-		if c.isHolder(s) && synced < s.GetQuorum() {
+		if c.isHolder(s) && synced < s.GetQuorum() || id == block.InlineSegment && !c.takesInline(extents) {
 			c.result.Rewrite = append(c.result.Rewrite, id)
 		}
 	}
@@ -171,5 +171,8 @@ func (t *Tx) saveSegment(id uint64, s *api.TreeSegment) {
 	t.delete(key(segments, id))
 	for _, r := range s.GetReplicas() {
 		t.bury(r)
+	}
+	if IsInline(s) {
+		t.forgetInline(id)
 	}
 }

@@ -34,8 +34,8 @@ func (c *change) encode(op *api.TreeEncode) error {
 	switch {
 	case s == nil:
 		err = errs.Errorf(errs.NotFound, "segment %d was freed", id)
-	case s.GetHolder() != 0 || Encoded(s):
-		err = errs.Errorf(errs.Invalid, "segment %d is held, or encoded already", id)
+	case s.GetHolder() != 0 || IsInline(s) || Encoded(s):
+		err = errs.Errorf(errs.Invalid, "segment %d is held, inline, or encoded already", id)
 	case op.GetEncoding() == nil:
 		err = c.beginShards(s, op.GetWorkers())
 	default:

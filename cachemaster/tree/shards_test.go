@@ -102,7 +102,7 @@ func TestCompactionKeepsTheAgeOfBytes(t *testing.T) {
 // encode takes the next step towards shards for some sealed segment. Attempts overlap, and files change meanwhile.
 func (m *model) encode() {
 	for id, s := range m.Segments(0) {
-		if s.GetHolder() != 0 || Encoded(s) || m.rng.IntN(2) == 0 {
+		if s.GetHolder() != 0 || Encoded(s) || IsInline(s) || m.rng.IntN(2) == 0 {
 			continue
 		}
 		begun := slices.DeleteFunc(s.GetReplicas(), func(r *api.TreeReplica) bool { return r.GetShard() != 1 })

@@ -16,6 +16,7 @@ import (
 const (
 	counterKey = "#"
 	backupKey  = "b"
+	inlineKey  = "j"
 
 	volumes     = 'v'
 	inodes      = 'i'
@@ -26,6 +27,7 @@ const (
 	extents     = 'x'
 	bySegment   = 'r'
 	segments    = 'g'
+	inlined     = 'I'
 	holds       = 'h'
 	tombstones  = 'd'
 	retained    = 'k'

@@ -250,6 +250,7 @@ func (v *verifier) segment(id uint64) {
 		return // it was freed, or its extents were reported
 	}
 	v.holder(id, v.Segment(id))
+	v.inline(id, v.Segment(id))
 	if _, _, differ := v.countLive(id, true); differ { // a content may have been copied, and another one freed meanwhile
 		if counted, sum, differ := v.countLive(id, false); differ {
 			v.problem(Inode{}, "segment %d counts %d live bytes, and its extents have %d", id, counted, sum)
@@ -267,6 +268,12 @@ func (v *verifier) countLive(id uint64, report bool) (counted, sum int64, differ
 		}
 	}
 	return s.GetLive(), sum, sum != s.GetLive() && (page == v.page || s.GetHolder() == 0 && v.Segment(id).GetLive() == s.GetLive())
+}
+
+func (v *verifier) inline(id uint64, s *api.TreeSegment) {
+	if IsInline(s) != (v.Tx().get(key(inlined, id)) != nil) || IsInline(s) && !wire.IsIntact(s.GetInline()) {
+		v.problem(Inode{}, "segment %d has inline bytes that are damaged or not queued, or is queued without any", id)
+	}
 }
 
 // holder checks what keeps a segment.
@@ -345,6 +352,7 @@ func (v *verifier) leftovers() {
 		{links, "inode %d counts no further names, and has some", func(id uint64) bool { n := v.peek(id); return !n.IsDir() && n.GetLinks() > 1 }},
 		{xattrs, "inode %d counts no extended attributes, and has some", func(id uint64) bool { return v.peek(id).GetXattrBytes() > 0 }},
 		{bySegment, "segment %d is missing, and has an index", func(id uint64) bool { return v.Segment(id) != nil }},
+		{inlined, "segment %d is missing, and waits to be moved", func(id uint64) bool { return v.Segment(id) != nil }},
 		{truncations, "session %d has ended, and has pending truncations", func(id uint64) bool { return v.Tx().Session(id) != nil }},
 		{keptIndex, "content %d is kept for recovery, and is missing", func(id uint64) bool { return v.Tx().get(key(contents, id)) != nil }},
 		{locks, "session %d has ended, and has locks", func(id uint64) bool { return v.Tx().Session(id) != nil }},
@@ -354,6 +362,13 @@ func (v *verifier) leftovers() {
 				v.problem(Inode{}, table.text, id)
 			}
 		}
+	}
+	queued := 0
+	for _, ids := range v.Tx().InlineSegments() {
+		queued += len(ids)
+	}
+	if counted := v.Tx().CountInline(); counted != queued {
+		v.problem(Inode{}, "%d inline segments are counted, and %d are queued", counted, queued)
 	}
 	for rest := range v.rows(key(holds)) {
 		if session, id := splitNumber(rest); v.Segment(number(id)).GetHolder() != session {

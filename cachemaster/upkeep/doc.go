@@ -2,7 +2,7 @@
 // (place.go), surveys all of them (survey.go, audit.go), decides what each needs (assess.go), and has the
 // workers repair, drain, scrub and compact (work.go), within limits (load.go). It moves replicas
 // from fuller workers to emptier ones (balance.go). Cold segments become shards (encode.go),
-// which are kept likewise (shards.go). Package tree has the segments, and package
+// which are kept likewise (shards.go). Inline bytes become segments (inline.go). Package tree has the segments, and package
 // replica is the workers' side. Raft and the workers are passed in, so that a simulation can run
 // whole clusters.
 //

@@ -50,6 +50,7 @@ type Keeper struct {
 	absent   map[string]int
 	disks    map[string]*api.DiskReport
 	suspects map[replicaID]bool
+	stuck    stuck
 }
 
 // replicaID tells a replica from all others.
@@ -75,6 +76,11 @@ func (k *Keeper) Run(ctx context.Context) {
 	defer work.running.Wait()
 	surveys := newSurveyor(k, work)
 	work.running.Go(func() { surveys.run(ctx) })
+	work.running.Go(func() {
+		for wait.For(ctx, inlineEvery) == nil {
+			k.MoveInline(ctx)
+		}
+	})
 	for wait.For(ctx, session.RenewEvery) == nil {
 		surveys.offer(k.tick())
 	}
@@ -87,6 +93,7 @@ func (k *Keeper) forget() {
 	clear(k.absent)
 	clear(k.disks)
 	clear(k.suspects)
+	k.stuck = nil
 	k.view.Store(nil)
 	k.health.Store(nil)
 }
@@ -131,14 +138,14 @@ func (k *Keeper) current() *view {
 }
 
 // Hear takes what a worker says with its renewal, and completes the answer.
-func (k *Keeper) Hear(worker string, disk *api.DiskReport, reply *api.RenewReply) {
+func (k *Keeper) Hear(t *tree.Tx, worker string, disk *api.DiskReport, reply *api.RenewReply) {
 	v := k.current()
 	free, known := v.freeBeside(worker)
 	if free == 0 { // writers may fail by that
 		v = k.refresh()
 		free, known = v.freeBeside(worker)
 	}
-	reply.Layout, reply.Silent, reply.FreeElsewhere = v.layout, v.silent, free
+	reply.Layout, reply.Silent, reply.FreeElsewhere, reply.Inline = v.layout, v.silent, free, k.inlineVolumes(t, v, worker, disk)
 	reply.SpaceUncertain = !known || time.Now().UnixNano() < k.freedByNs.Load()
 	k.mu.Lock()
 	defer k.mu.Unlock()

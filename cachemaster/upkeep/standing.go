@@ -21,6 +21,8 @@ type Standing struct {
 	Copies         []Copy // without those that are being made
 	// Of an encoded segment, whose copies are shards: its length, and what these save.
 	EncodedLength, Saved int64
+	// Inline says that the masters have its bytes.
+	Inline bool
 }
 
 // Copy is a replica with its worker.
@@ -34,6 +36,9 @@ type Copy struct {
 func (k *Keeper) Standing(id uint64, s *api.TreeSegment) Standing {
 	v := k.current()
 	n := v.assess(id, s)
+	if tree.IsInline(s) {
+		return Standing{Wanted: n.wanted, Usable: k.inlineCopies(v, s.GetVolume()), Inline: true}
+	}
 	all := Standing{Wanted: n.wanted, Usable: n.readable, EncodedLength: s.GetEncoding().GetLength(), Saved: v.saved(s)}
 	for _, r := range s.GetReplicas() {
 		c := Copy{Replica: r, Worker: v.members[r.GetWorker()].Worker, State: Good}

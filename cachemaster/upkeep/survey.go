@@ -102,6 +102,7 @@ type findings struct {
 	takingDomains int                   // that take new copies
 	tight         bool                  // no segment is encoded for its age
 	cooling       bool                  // one will be within a minute
+	inline        bool                  // some bytes are, and may get stuck without a change of the trees
 	listed        map[string]*inventory // the replicas on the disks of the workers that are audited
 	toCheck       map[replicaID]bool
 	sparse        map[uint64]time.Time
@@ -152,7 +153,7 @@ func (s *surveyor) survey(ctx context.Context, v *view) error {
 	s.partial = len(f.listed) == maxAudits || slices.ContainsFunc(f.tasks[:background], func(all []task) bool { return len(all) == maxTasks })
 	health := s.healthOf(f)
 	moves, again := s.rounds.end(f.balance, v, health)
-	s.busy = s.work.replace(ctx, f.tasks, moves) || unaudited || len(f.sparse) > 0 || f.cooling || again
+	s.busy = s.work.replace(ctx, f.tasks, moves) || unaudited || len(f.sparse) > 0 || f.cooling || f.inline || again
 	s.health.Store(health)
 	return nil
 }
@@ -177,6 +178,10 @@ func newFindings(v *view) *findings {
 
 // look notes what one segment needs.
 func (s *surveyor) look(f *findings, id uint64, segment *api.TreeSegment) {
+	if tree.IsInline(segment) {
+		s.countInline(f, segment)
+		return
+	}
 	t := task{segment: id, check: s.suspectsOf(f, id, segment)}
 	if segment.GetLive() == 0 {
 		f.countReplicas(segment)
@@ -265,6 +270,15 @@ func (f *findings) count(s *api.TreeSegment, n needs) {
 	f.countReplicas(s)
 }
 
+func (s *surveyor) countInline(f *findings, segment *api.TreeSegment) {
+	volume, bytes := segment.GetVolume(), segment.GetLive()
+	h := cmp.Or(f.volumes[volume], &api.VolumeHealth{})
+	f.inline, h.LiveBytes, h.InlineBytes = true, h.GetLiveBytes()+bytes, h.GetInlineBytes()+bytes
+	if s.inlineCopies(f.view, volume) < f.copies(volume) {
+		h.Segments, h.DegradedSegments, h.DegradedBytes = h.GetSegments()+1, h.GetDegradedSegments()+1, h.GetDegradedBytes()+bytes
+	}
+}
+
 // countReplicas also counts those of a file that is not closed yet, which a drain has to wait for.
 func (f *findings) countReplicas(s *api.TreeSegment) {
 	h := cmp.Or(f.volumes[s.GetVolume()], &api.VolumeHealth{})
@@ -286,6 +300,9 @@ func (s *surveyor) healthOf(f *findings) *api.NativeHealth {
 	for _, volume := range f.Volumes {
 		h := f.volumes[volume.ID]
 		h.LastError = s.work.lastError(volume.ID, h.GetDegradedSegments()+h.GetUnavailableSegments() > 0)
+		if err := s.stuckError(volume.ID); err != nil && h.GetDegradedSegments() > 0 {
+			h.LastError = cmp.Or(h.GetLastError(), err.Error())
+		}
 		all.Volumes = append(all.Volumes, h)
 	}
 	for _, w := range f.Workers {

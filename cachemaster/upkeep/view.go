@@ -53,6 +53,8 @@ type Cluster struct {
 	Index   uint64   // of the last entry of the log that was applied
 	Workers []Worker // in a stable order
 	Volumes []Volume
+	// InlineQuorum is how many masters have synced inline bytes when their commit returns; 0 if there must be none.
+	InlineQuorum int
 }
 
 // member is a worker with what the keeper has heard of it. The zero value is one that is not registered.
@@ -153,7 +155,7 @@ func (v *view) domains(of func(member) bool) int {
 }
 
 func (v *view) places(id uint64, s *api.TreeSegment) *api.SegmentPlaces {
-	all := &api.SegmentPlaces{Segment: id, Quorum: s.GetQuorum(), Encoding: s.GetEncoding()}
+	all := &api.SegmentPlaces{Segment: id, Quorum: s.GetQuorum(), Encoding: s.GetEncoding(), Inline: s.GetInline()}
 	for _, r := range s.GetReplicas() {
 		if !unfinished(id, r) {
 			all.Replicas = append(all.Replicas, v.place(r))

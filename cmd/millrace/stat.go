@@ -80,6 +80,9 @@ func copyRows(t *table, c *client.Copies) {
 	if c.EncodedBytes > 0 {
 		t.row("encoded", fmt.Sprintf("%s (%s) as Reed-Solomon 4+2, which saves %s", countText(c.EncodedBytes), sizeText(c.EncodedBytes), sizeText(c.SavedBytes)))
 	}
+	if c.InlineBytes > 0 {
+		t.row("inline", countText(c.InlineBytes)+" on the masters, until a worker has them")
+	}
 	for _, w := range c.Workers {
 		kind := "copy"
 		if w.Shards {

@@ -36,6 +36,8 @@ type Batch struct {
 	saved int64                        // of these, in spans that are block.SavedSpan
 	inode uint64                       // of its last write
 
+	inline *api.InlineBytes // of its spans in block.InlineSegment; may be nil
+
 	session   uint64              // that holds them all; 0 before the first
 	segments  map[uint64]*primary // that it has bytes in
 	appended  map[uint64]int64    // to each of those, also what was overwritten since
@@ -160,7 +162,9 @@ func (b *Batch) Read(p []byte, offset int64) error {
 	wanted := block.Extent{Offset: offset, Length: int64(len(p))}
 	for span := range b.Unsaved(wanted) {
 		span = span.Cut(wanted)
-		if err := b.node.Disks.Read(p[span.Offset-offset:][:span.Length], span.Segment, span); err != nil {
+		if span.Segment == block.InlineSegment {
+			copy(p[span.Offset-offset:], b.inline.GetData()[span.Skip:][:span.Length])
+		} else if err := b.node.Disks.Read(p[span.Offset-offset:][:span.Length], span.Segment, span); err != nil {
 			return err
 		}
 	}
@@ -212,6 +216,7 @@ func (b *Batch) tryCommit(ctx context.Context, commit CommitFunc) (lost []uint64
 	for span := range b.Unsaved(block.Extent{Length: block.MaxWritten}) {
 		reach[span.Segment] = max(reach[span.Segment], span.Reach())
 	}
+	delete(reach, block.InlineSegment)
 	for id, length := range reach {
 		b.segments[id].request(length)
 	}
@@ -235,7 +240,9 @@ func (b *Batch) tryCommit(ctx context.Context, commit CommitFunc) (lost []uint64
 // syncedBytes counts the bytes that a quorum has, outside of some segments.
 func (b *Batch) syncedBytes(lost []uint64) (bytes int64) {
 	for span := range b.Unsaved(block.Extent{Length: block.MaxWritten}) {
-		if waits, err := b.segments[span.Segment].check(span.Reach()); waits == nil && err == nil && !slices.Contains(lost, span.Segment) {
+		if span.Segment == block.InlineSegment || slices.Contains(lost, span.Segment) {
+			continue
+		} else if waits, err := b.segments[span.Segment].check(span.Reach()); waits == nil && err == nil {
 			bytes += span.Length
 		}
 	}
@@ -246,7 +253,7 @@ func (b *Batch) syncedBytes(lost []uint64) (bytes int64) {
 // each segment that it begins.
 func (b *Batch) rewrite(ctx context.Context, lost []uint64, begun func()) error {
 	for _, id := range lost {
-		if b.segments[id] == nil {
+		if b.segments[id] == nil && id != block.InlineSegment {
 			return errs.E(errs.Internal, "", "", fmt.Errorf("the leader has refused segment %d, which the commit does not name", id))
 		}
 		b.node.holds.retire(b.segments[id])
@@ -308,6 +315,10 @@ func (b *Batch) Compact(ctx context.Context) error {
 
 // drop lets go of a segment in which it has no bytes any more.
 func (b *Batch) drop(id uint64) {
+	if id == block.InlineSegment {
+		b.inline = nil
+		return
+	}
 	p := b.segments[id]
 	if b.node.holds.put(p); p == b.own {
 		b.node.holds.retire(p)

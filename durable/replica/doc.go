@@ -1,5 +1,5 @@
 // Package replica is a worker's part in keeping segments on several workers. As a primary it
-// appends batches of bytes to the segments that its session holds (batch.go, saved.go, holds.go) and sends
+// appends batches of bytes to the segments that its session holds (batch.go, saved.go, inline.go, holds.go) and sends
 // them to the secondaries (primary.go). It receives those of other primaries (serve.go), reads
 // from the nearest replica (read.go), and copies, checks and compacts for the leader (upkeep.go).
 // It turns cold segments into shards and rebuilds those (encode.go), and reads from them (shards.go).
@@ -9,7 +9,7 @@
 // Invariants:
 //   - One run of one worker appends to a segment, so each replica is a prefix of the same bytes.
 //   - A length is reported for a replica only after its worker has synced that much.
-//   - A batch is committed only when a quorum has all bytes of the batch. Those in a segment that
+//   - A batch is committed only when a quorum has all bytes of the batch that are not inline. Those in a segment that
 //     has lost its quorum are written to another one.
 //   - A batch ends with the session in which it began.
 //   - A segment stays held while a batch has unsaved bytes in it, and until its final lengths are known.

@@ -47,6 +47,8 @@ func (n *Node) Read(ctx context.Context, p []byte, offset int64, spans []block.S
 		read := n.readReplicated
 		if places[id].GetEncoding() != nil {
 			read = n.readEncoded
+		} else if places[id].GetInline() != nil {
+			read = n.readInline
 		}
 		if err := read(ctx, places[id], p, offset, spans); err != nil {
 			return err

@@ -20,11 +20,13 @@ func (b *Batch) Unsaved(e block.Extent) iter.Seq[block.Span] {
 // Fork returns a batch with the unsaved spans, and those. It can be committed while b is written. The caller calls Release.
 func (b *Batch) Fork() (*Batch, []block.Span) {
 	fork, spans := b.node.NewBatch(b.use.volume), slices.Collect(b.Unsaved(block.Extent{Length: block.MaxWritten}))
-	fork.inode, fork.session = b.inode, b.session
+	fork.inode, fork.session, fork.inline = b.inode, b.session, b.inline
 	for _, span := range spans {
 		fork.spans.Set(span.End(), span)
 		fork.bytes += span.Length
-		fork.segments[span.Segment] = b.segments[span.Segment]
+		if p := b.segments[span.Segment]; p != nil {
+			fork.segments[span.Segment] = p
+		}
 	}
 	for _, p := range fork.segments {
 		b.node.holds.share(p)

@@ -102,16 +102,20 @@ func (n *Node) Compact(ctx context.Context, r *api.CompactRequest) (*api.Compact
 		return nil, err
 	}
 	b := n.NewBatch(r.GetVolume())
-	b.use.compaction = true
+	b.use.compaction = r.GetFrom() != nil // inline bytes are new ones, and join other small writes
 	defer b.Release()
+	places := map[uint64]*api.SegmentPlaces{r.GetFrom().GetSegment(): r.GetFrom()}
+	for _, of := range r.GetInline() {
+		places[of.GetSegment()] = of
+	}
 	var at int64
 	for _, e := range r.GetExtents() {
 		span := wire.ToSpan(e.GetExtent())
-		if !span.Valid() || span.Segment != r.GetFrom().GetSegment() {
+		if !span.Valid() || places[span.Segment] == nil {
 			return nil, errs.E(errs.Invalid, "compact", "", fmt.Errorf("the extent %v is not valid", e))
 		}
 		span.Offset, at = at, at+span.Length
-		if err := n.gather(ctx, b, span, r.GetFrom()); err != nil {
+		if err := n.gather(ctx, b, span, places); err != nil {
 			return nil, err
 		}
 	}
@@ -126,10 +130,9 @@ func (n *Node) Compact(ctx context.Context, r *api.CompactRequest) (*api.Compact
 }
 
 // gather copies a span into a batch, but for the records that are damaged in all replicas.
-func (n *Node) gather(ctx context.Context, b *Batch, span block.Span, from *api.SegmentPlaces) error {
+func (n *Node) gather(ctx context.Context, b *Batch, span block.Span, places map[uint64]*api.SegmentPlaces) error {
 	buf, release := n.buffer()
 	defer release()
-	places := map[uint64]*api.SegmentPlaces{span.Segment: from}
 	for at := span.Offset; at < span.End(); at += block.MaxRecord {
 		part := span.Cut(block.Extent{Offset: at, Length: block.MaxRecord})
 		err := n.Read(ctx, buf[:part.Length], at, []block.Span{part}, places)
@@ -150,7 +153,9 @@ func movesOf(b *Batch, r *api.CompactRequest) (moves []*api.TreeMove) {
 		for span := range b.Within(piece) {
 			span = span.Cut(piece)
 			span.Offset += e.GetExtent().GetOffset() - at
-			moves = append(moves, &api.TreeMove{Content: e.GetContent(), From: r.GetFrom().GetSegment(), To: wire.FromSpan(span), Was: e.GetExtent()})
+			moves = append(moves, &api.TreeMove{
+				Content: e.GetContent(), From: e.GetExtent().GetSegment(), To: wire.FromSpan(span), Was: e.GetExtent(), Inline: r.GetFrom() == nil,
+			})
 		}
 		at = piece.End()
 	}

@@ -95,6 +95,8 @@ const (
 	Checksums = "checksums"
 	// Leases has mounts cache the directories of trees under read leases, for which a new leader waits.
 	Leases = "directory-leases"
+	// Inline has small commits carry their bytes, which the masters keep until they are moved into segments.
+	Inline = "inline-bytes"
 )
 
 // Feature is something that all members of some kinds must know before it is
@@ -152,6 +154,7 @@ func All() []Feature {
 		{Name: Epochs, Does: "recognizes masters that start from an old image", Workers: true},
 		{Name: Checksums, Does: "checks each record of the masters' state when it is read"},
 		{Name: Leases, Does: "lets mounts open cached files without asking the leader"},
+		{Name: Inline, Does: "commits small files together with their bytes", Workers: true},
 	}
 }
 

@@ -153,12 +153,9 @@ func TestCopiesOutliveAllDisks(t *testing.T) {
 	r.verifyWithout(t, r.Workers()[:2]...)
 }
 
-// TestCopiesSurviveAPowerCut cuts the power of all under writers. One disk does not come back.
-func TestCopiesSurviveAPowerCut(t *testing.T) {
-	t.Parallel()
-	testenv.Require(t, testenv.Mounts)
-	r := prepareNative(t, testmode.Size(1, 3), 3, nil).replicated()
-	var images []*disk.Image
+// beginCuttable is begin with a disk for each master and worker.
+func (r *replicated) beginCuttable(t *testing.T) (images []*disk.Image) {
+	t.Helper()
 	for _, p := range r.Masters() {
 		images = append(images, cuttable(t, p))
 	}
@@ -166,6 +163,27 @@ func TestCopiesSurviveAPowerCut(t *testing.T) {
 	for _, p := range r.Workers() {
 		images = append(images, r.ownDisk(t, p, 1<<30))
 	}
+	return images
+}
+
+// restartAfterCut starts all without their caches, and one worker without its replicas.
+func (r *replicated) restartAfterCut(t *testing.T, images []*disk.Image, lost *Process) {
+	t.Helper()
+	for _, image := range images {
+		must.OK(t, image.Restore(bounded(t)))
+	}
+	for _, p := range r.Workers() {
+		must.OK(t, harness.Empty(p.CacheDir()))
+	}
+	must.OK(t, errors.Join(harness.Empty(r.dirOf(t, lost)), r.Start(bounded(t))))
+}
+
+// TestCopiesSurviveAPowerCut cuts the power of all under writers. One disk does not come back.
+func TestCopiesSurviveAPowerCut(t *testing.T) {
+	t.Parallel()
+	testenv.Require(t, testenv.Mounts)
+	r := prepareNative(t, testmode.Size(1, 3), 3, nil).replicated()
+	images := r.beginCuttable(t)
 	mount := r.mountOn(t, 0)
 	for round, lost := range r.Workers()[:testmode.Size(1, 3)] {
 		r.fill(t, fmt.Sprint("files", round))
@@ -178,13 +196,7 @@ func TestCopiesSurviveAPowerCut(t *testing.T) {
 			p.Kill()
 		}
 		_ = c.stop() // they were cut off
-		for _, image := range images {
-			must.OK(t, image.Restore(bounded(t)))
-		}
-		for _, p := range r.Workers() {
-			must.OK(t, harness.Empty(p.CacheDir()))
-		}
-		must.OK(t, errors.Join(harness.Empty(r.dirOf(t, lost)), r.Start(bounded(t))))
+		r.restartAfterCut(t, images, lost)
 		launch(t, mount)
 		r.adopt(t, c)
 		r.verify(t)

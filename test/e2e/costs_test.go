@@ -1,6 +1,7 @@
 package e2e_test
 
 import (
+	"errors"
 	"fmt"
 	"maps"
 	"os"
@@ -12,6 +13,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"millrace/block"
 	"millrace/internal/must"
 	"millrace/internal/testenv"
 	"millrace/test/disk"
@@ -96,6 +98,15 @@ func (s *site) needsNoLookup(what string, run func()) {
 	})
 }
 
+// awaitInline writes until the mount has its sessions, and its worker may commit bytes inline.
+func (s *site) awaitInline() {
+	s.t.Helper()
+	must.Eventually(s.t, "a small file is inline", func() bool {
+		s.put("first", "text")
+		return strings.Contains(s.up.run("stat", "/"+s.dir+"/first"), "on the masters")
+	})
+}
+
 func TestCostsOfSmallFiles(t *testing.T) {
 	t.Parallel()
 	testenv.Require(t, testenv.Strace)
@@ -114,13 +125,20 @@ func TestCostsOfSmallFiles(t *testing.T) {
 			s.dir = "new"
 			s.ok(os.Mkdir(s.path(""), 0o755))
 			text := func(name string) string { return strings.Repeat(name+"\n", 4096)[:4096] }
-			s.put("first", text("first")) // it gets the sessions and a segment
-			byPath := 0                   // lookups of a name that has just changed
+			s.awaitInline()
+			byPath := 0 // lookups of a name that has just changed
 			if kind == "write-back" {
 				byPath = 1
 			}
-			s.costsAtMost("write", costs{lookups: byPath, changes: 1, commits: 1, logSyncs: 4, otherSyncs: 1}, func(name string) error {
+			s.costsAtMost("write", costs{lookups: byPath, changes: 1, commits: 1, logSyncs: 4}, func(name string) error {
 				return os.WriteFile(s.path(name), []byte(text(name)), 0o644)
+			})
+			s.costsAtMost("write of a segment", costs{lookups: byPath, changes: 1, commits: 1, logSyncs: 4, otherSyncs: 1}, func(name string) error {
+				return os.WriteFile(s.path(name+".long"), make([]byte, block.MaxInline+1), 0o644)
+			})
+			s.costsAtMost("unpack", costs{lookups: 2 * byPath, changes: 2, commits: 1, logSyncs: 6}, func(name string) error {
+				f := s.create(name+".tar", text(name))
+				return errors.Join(f.Chown(os.Getuid(), os.Getgid()), f.Chmod(0o640), f.Close())
 			})
 			s.costsAtMost("rename", costs{lookups: 2 * byPath, changes: 1, logSyncs: 2}, func(name string) error {
 				return unix.Rename(s.path(name), s.path(name+".new"))

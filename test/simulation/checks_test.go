@@ -57,6 +57,17 @@ func (w *world) segments() (all map[uint64]*api.TreeSegment) {
 	return all
 }
 
+func (w *world) inline() (segments, bytes int64) {
+	w.raft.with(func(t *tree.Tx) {
+		for _, s := range t.Segments(0) {
+			if tree.IsInline(s) {
+				segments, bytes = segments+1, bytes+s.GetLive()
+			}
+		}
+	})
+	return segments, bytes
+}
+
 func (w *world) onDisk(k *worker) []uint64 {
 	ids, err := segment.NewStore(k.disk, dir).List()
 	w.must(err)
@@ -216,6 +227,9 @@ func (w *world) whole() error {
 		return errors.New("the leader has made no survey")
 	}
 	got.Volumes[0].LastError = ""
+	if _, inline := w.inline(); inline > 0 && w.domains(nil) >= ufs.Quorum(w.copies) {
+		return fmt.Errorf("%d bytes are still inline", inline)
+	}
 	for _, k := range got.GetWorkers() {
 		k.FreeBytes, k.CapacityBytes = 0, 0
 	}
@@ -260,6 +274,10 @@ func (w *world) wholeSegment(s *api.TreeSegment) error {
 // health returns what the leader should say while all workers are up.
 func (w *world) health(segments map[uint64]*api.TreeSegment) *api.NativeHealth {
 	v := &api.VolumeHealth{Path: []byte("/"), Copies: uint32(w.copies), Domains: uint32(w.domains(nil)), Segments: int64(len(segments))}
+	stuck, bytes := w.inline()
+	if v.InlineBytes, v.LiveBytes = bytes, bytes; w.copies > inlineQuorum {
+		v.Segments, v.DegradedSegments, v.DegradedBytes = v.GetSegments()+stuck, stuck, bytes
+	}
 	all, byWorker := &api.NativeHealth{Volumes: []*api.VolumeHealth{v}}, map[string]*api.WorkerReplicas{}
 	for _, k := range w.workers {
 		byWorker[k.id] = &api.WorkerReplicas{Worker: k.id, Domain: k.domain, Draining: k.draining}

@@ -113,12 +113,16 @@ func (m *term) apply(ctx context.Context, op *api.TreeOp) (result *api.TreeResul
 	return result, tree.Failure(result)
 }
 
+// inlineQuorum is a majority of three masters.
+const inlineQuorum = 2
+
 func (m *term) cluster() upkeep.Cluster {
 	w := m.w
 	_ = w.awake(m.process)
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	c := upkeep.Cluster{Index: w.raft.index.Load(), Volumes: []upkeep.Volume{{ID: volume, Path: "/", Copies: w.copies, EncodeAfter: w.EncodeAfter}}}
+	c.InlineQuorum = inlineQuorum
 	for _, k := range w.workers {
 		c.Workers = append(c.Workers, upkeep.Worker{
 			ID: k.id, Address: k.id, Domain: k.domain, Up: k.up(), Left: k.left, Unheard: k.unheard, Draining: k.draining,
@@ -165,7 +169,7 @@ func (m *term) renew(id uint64, disk *api.DiskReport) (*api.RenewReply, error) {
 		worker := t.Session(id).GetWorker()
 		if reply.Expired = worker == ""; !reply.GetExpired() {
 			m.missed[id], reply.Tombstones = 0, t.Tombstones(worker, 1000)
-			m.keeper.Hear(worker, disk, reply)
+			m.keeper.Hear(t, worker, disk, reply)
 		}
 		return nil
 	})

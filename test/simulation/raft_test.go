@@ -111,6 +111,8 @@ func (e entry) String() string {
 	if s := op.GetSegments(); s != nil {
 		lists = ranges(" seal", s.GetSeal()) + ranges(" deleted", s.GetDeleted())
 		s.Seal, s.Deleted, s.Secondaries = nil, nil, nil
+	} else if c := op.GetCommit(); c.GetInline() != nil {
+		c.Inline.Data = nil
 	}
 	text := strings.NewReplacer("lengths:", "", "key:", "", "value:", "", `"`, "", "  ", " ").Replace(op.String()) + lists
 	if stamp := e.op.GetStamp(); stamp != nil {

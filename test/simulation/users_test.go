@@ -182,6 +182,9 @@ func (u user) store(d *draft) {
 		written := u.step("write", func(ctx context.Context) error {
 			ctx, cancel := context.WithTimeout(ctx, stall)
 			defer cancel()
+			if u.inlines.Load() && u.rand.IntN(3) == 0 && batch.WriteInline(0, w.offset, w.data) {
+				return nil
+			}
 			return batch.Write(ctx, 0, w.offset, w.data)
 		})
 		if !written || u.rand.IntN(4) == 0 && wait.For(u.serving, upTo(u.rand, 5*time.Second)) != nil {
@@ -195,7 +198,9 @@ func (u user) store(d *draft) {
 
 func (u user) commit(ctx context.Context, d *draft, batch *replica.Batch) error {
 	for span := range batch.Within(block.Extent{Length: block.MaxWritten}) {
-		d.segments = append(d.segments, span.Segment)
+		if span.Segment != block.InlineSegment {
+			d.segments = append(d.segments, span.Segment)
+		}
 	}
 	return batch.Commit(ctx, func(synced []*api.TreeSynced) ([]uint64, error) { return u.enter(ctx, d, batch, synced) })
 }
@@ -203,6 +208,9 @@ func (u user) commit(ctx context.Context, d *draft, batch *replica.Batch) error 
 func (u user) enter(ctx context.Context, d *draft, batch *replica.Batch, synced []*api.TreeSynced) (rewrite []uint64, err error) {
 	raft := &u.w.raft
 	c := &api.TreeCommit{At: &api.TreeName{Dir: raft.root, Name: []byte(d.name)}, Cut: d.cut, Size: d.size, Synced: synced}
+	if !u.w.chance(0.1) { // else the trees refuse them, as they do beyond their budget
+		c.Inline = batch.Inline()
+	}
 	for span := range batch.Within(block.Extent{Length: block.MaxWritten}) {
 		c.Extents = append(c.Extents, wire.FromSpan(span))
 	}

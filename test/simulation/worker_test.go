@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"google.golang.org/grpc"
@@ -54,6 +55,7 @@ type run struct {
 	serving context.Context
 	stop    context.CancelFunc // in good order
 	users   sync.WaitGroup     // added to under world.mu, while it is serving
+	inlines atomic.Bool        // the leader has allowed it
 }
 
 func (w *world) addWorker(domain string) {
@@ -149,6 +151,7 @@ func (r *run) Renew(ctx context.Context, disk *api.DiskReport) (reply *api.Renew
 		reply, err = ask(ctx, r, func(_ context.Context, m *term) (*api.RenewReply, error) { return m.renew(id, disk) })
 		return reply.GetExpired(), err
 	})
+	r.inlines.Store(len(reply.GetInline()) > 0)
 	return reply, err
 }
 

@@ -3,6 +3,7 @@ package consensus
 import (
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/hashicorp/raft"
 
@@ -46,6 +47,15 @@ func (n *Node) Alone() bool {
 		}
 	}
 	return voters == 1 && own
+}
+
+// Majority returns how many masters have synced an entry when it is committed; 0 if that is not known.
+func (n *Node) Majority() int {
+	servers, _, err := n.Servers()
+	if err != nil {
+		return 0
+	}
+	return len(slices.DeleteFunc(slices.Clone(servers), func(s raft.Server) bool { return s.Suffrage != raft.Voter }))/2 + 1
 }
 
 // Readdress stores the address that a member has now. Only the leader can. Raft allows no address

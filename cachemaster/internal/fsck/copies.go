@@ -51,6 +51,8 @@ func (s *Service) Copies(ctx context.Context, r *api.CopiesRequest) (*api.Copies
 			usable, stored = min(usable, wanted), block.ShardSize(span.Length)
 			reply.EncodedBytes += span.Length
 			reply.SavedBytes += standing.Saved * span.Length / max(segment.GetLive(), 1)
+		} else if standing.Inline {
+			reply.InlineBytes += span.Length
 		}
 		reply.Usable, reply.Bytes = uint32(usable), reply.GetBytes()+span.Length
 		for _, c := range standing.Copies {

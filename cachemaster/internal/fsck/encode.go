@@ -34,6 +34,7 @@ func (s *Service) Encode(r *api.EncodeRequest, stream api.FsckService_EncodeServ
 		return errBusy
 	}
 	defer s.running.Release(1)
+	s.keeper.MoveInline(ctx) // what stays counts as being written
 	last, called, progressed := &api.EncodeReply{}, time.Now().UnixNano(), time.Now()
 	// The first count marks all segments. Bytes lose their mark if a compaction moves them before it
 	// is committed. They keep their age, by which the later counts find them. What changes later is left alone.
@@ -92,7 +93,7 @@ func (s *Service) countEncoded(ctx context.Context, p string, asks func(*api.Tre
 // counterOf returns the field that counts the bytes in a segment.
 func (s *Service) counterOf(reply *api.EncodeReply, id uint64, segment *api.TreeSegment, asking bool) *int64 {
 	switch wanted := (asking || segment.GetAsked()) && !upkeep.Settled(segment); {
-	case wanted && segment.GetHolder() != 0 && !segment.GetCompacted():
+	case wanted && (segment.GetHolder() != 0 && !segment.GetCompacted() || tree.IsInline(segment)):
 		return &reply.WritingBytes
 	case wanted && s.keeper.Standing(id, segment).Usable > 0:
 		return &reply.PendingBytes

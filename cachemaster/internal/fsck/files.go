@@ -125,7 +125,7 @@ func (n *namer) vouched(span block.Span, standing upkeep.Standing) bool {
 	if standing.EncodedLength > 0 {
 		return enoughShards(standing.Copies, sound)
 	}
-	return slices.ContainsFunc(standing.Copies, func(c upkeep.Copy) bool { return sound(c) && c.Replica.GetLength() >= span.Reach() })
+	return standing.Inline || slices.ContainsFunc(standing.Copies, func(c upkeep.Copy) bool { return sound(c) && c.Replica.GetLength() >= span.Reach() })
 }
 
 // readable reports whether the workers give a span within one record.

@@ -9,6 +9,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"millrace/api"
+	"millrace/cachemaster/tree"
 	"millrace/cachemaster/upkeep"
 	"millrace/internal/errs"
 	"millrace/internal/progress"
@@ -40,7 +41,7 @@ func (r *run) checkSegment(ctx context.Context, id uint64) error {
 	if err != nil && !errors.Is(err, errs.Corrupt) { // which was reported
 		return err
 	}
-	if s.GetLive() == 0 { // it was freed, or is not written yet
+	if s.GetLive() == 0 || tree.IsInline(s) { // it was freed, or is not written yet
 		return nil
 	}
 	standing := r.keeper.Standing(id, s)

@@ -26,6 +26,7 @@ func (ch samples) native(h *api.NativeHealth) {
 		gauge(int64(v.GetDomains()), "native_failure_domains", "Failure domains that take new copies now.")
 		gauge(v.GetSegments(), "native_segments", "Segments with bytes of files.")
 		gauge(v.GetLiveBytes(), "native_live_bytes", "Bytes of files, each counted once.")
+		gauge(v.GetInlineBytes(), "native_inline_bytes", "Bytes of small commits that the masters have, and no worker yet.")
 		gauge(v.GetStoredBytes(), "native_stored_bytes", "Bytes of all replicas and shards.")
 		gauge(v.GetEncodedBytes(), "native_encoded_bytes", "Bytes of files that are erasure-coded.")
 		gauge(v.GetSavedBytes(), "native_saved_bytes", "Bytes that copies would take more than the shards do.")

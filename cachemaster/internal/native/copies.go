@@ -38,6 +38,9 @@ func (s *Service) cluster() upkeep.Cluster {
 	if !st.Uses(feature.Native) {
 		return c
 	}
+	if st.Uses(feature.Inline) {
+		c.InlineQuorum = s.Majority()
+	}
 	for _, m := range st.Mounts {
 		if m.Tree() != nil {
 			copies, _ := ufs.ParseCopies(m.Options) // it was checked when it was set

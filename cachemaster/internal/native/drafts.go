@@ -23,7 +23,8 @@ func (s *Service) admitDrafts(ctx context.Context, op *api.TreeOp) error {
 		return nil
 	}
 	err := s.UseIfKnown(ctx, feature.Savepoints)
-	if err == nil { // nobody can downgrade any more, so epochs and checksums cost nothing
+	if err == nil { // nobody can downgrade any more, so these cost nothing
+		_ = s.UseIfKnown(ctx, feature.Inline)    // workers sync all bytes until all members know it
 		_ = s.UseIfKnown(ctx, feature.Checksums) // digests do until all masters know it
 		return s.History.UseEpochs(ctx)
 	} else if op.GetDraftStep() != nil {

@@ -20,8 +20,9 @@ import (
 )
 
 const (
-	// maxExtents bounds those of one answer.
+	// maxExtents bounds those of one answer, and maxInline its inline bytes.
 	maxExtents = 4096
+	maxInline  = int(block.PageSize)
 	// quietTime is for how long after its last change an edited file counts as changing.
 	quietTime = 10 * time.Minute
 )
@@ -268,14 +269,16 @@ func (s *Service) addExtents(t *tree.Tx, content uint64, wanted block.Extent, re
 	if wanted.IsEmpty() {
 		return
 	}
+	var inline int
 	for span := range t.Spans(content, wanted) {
-		if len(reply.GetExtents()) == maxExtents {
+		if len(reply.GetExtents()) == maxExtents || inline >= maxInline {
 			reply.End = span.Offset
 			return
 		}
 		reply.Extents = append(reply.Extents, wire.FromSpan(span.Cut(wanted)))
 		if reply.GetPlaces()[span.Segment] == nil {
 			reply.Places[span.Segment] = s.Upkeep.Places(span.Segment, t.Segment(span.Segment))
+			inline += len(reply.GetPlaces()[span.Segment].GetInline().GetData())
 		}
 	}
 }

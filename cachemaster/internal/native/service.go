@@ -68,6 +68,8 @@ type Deps struct {
 	// Began is features.Gate.Began.
 	Began  func(name string) bool
 	Secure func() bool
+	// Majority returns how many masters a commit needs.
+	Majority func() int
 	// Stored is told the path of each file that was committed by its name.
 	Stored func(path string)
 	// Invalidations is told what has changed under write-back, and in native under-stores while the

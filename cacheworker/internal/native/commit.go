@@ -299,7 +299,7 @@ func (s *Service) commitBatch(ctx context.Context, b *replica.Batch, describe fu
 		if err != nil {
 			return nil, err
 		}
-		r.GetOp().GetCommit().Synced = synced
+		r.GetOp().GetCommit().Synced, r.GetOp().GetCommit().Inline = synced, b.Inline()
 		reply, err = s.propose(ctx, r)
 		return reply.GetRewrite(), err
 	})

@@ -9,7 +9,7 @@
 // as for package writes.
 //
 // Invariants:
-//   - A commit names only bytes that a quorum has synced.
+//   - A commit names only bytes that a quorum has synced, or brings them along inline.
 //   - A draft is committed at most once. It lives in memory, and so ends with the worker's run or session.
 //     Its writer can resume it at any worker (resume.go) from its savepoint (savepoint.go), unless it has outgrown the disks.
 //   - Where a draft's batch has a saved span, the savepoint has the draft's bytes.

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -109,7 +110,7 @@ func (d *draft) write(ctx context.Context, r Request, data []byte) error {
 	ctx, cancel := context.WithTimeout(ctx, answerWithin)
 	defer cancel()
 	err := d.batch.Compact(ctx)
-	if err == nil {
+	if err == nil && !(d.mayInline(r) && d.batch.WriteInline(r.GetInode(), r.GetOffset(), data)) {
 		err = d.batch.Write(ctx, r.GetInode(), r.GetOffset(), data)
 	}
 	if !errors.Is(err, errPending) {
@@ -124,6 +125,11 @@ func (d *draft) write(ctx context.Context, r Request, data []byte) error {
 	}
 	d.reach, d.written, d.scattered, d.shortage = max(d.reach, e.End()), e.End(), d.scattered || e.Offset < d.written, shortage{}
 	return nil
+}
+
+// mayInline reports whether a write is the last one, and the leader takes bytes with their commit.
+func (d *draft) mayInline(r Request) bool {
+	return r.GetOp() == api.DraftOp_DRAFT_OP_COMMIT && d.staging == nil && slices.Contains(d.s.space.answer.Load().GetInline(), d.volume)
 }
 
 // makeSpace is awaitSpace for a draft, whose own bytes may be what fills the disks.
