@@ -38,9 +38,10 @@ func (k *Keeper) stuckError(volume uint64) error {
 	return k.stuck[volume]
 }
 
-// inlineVolumes returns those in which a worker may commit bytes inline: a majority of the masters is at least
+// InlineVolumes returns those in which a worker may commit bytes inline: a majority of the masters is at least
 // as many as a quorum of copies, and the bytes could be written to those now. Its disk is as it has just said.
-func (k *Keeper) inlineVolumes(t *tree.Tx, v *view, worker string, disk *api.DiskReport) (ids []uint64) {
+func (k *Keeper) InlineVolumes(t *tree.Tx, worker string, disk *api.DiskReport) (ids []uint64) {
+	v := k.current()
 	m := v.members[worker]
 	if m.disk = disk; disk.GetEpoch() == 0 || !takesCopies(m) || t.CountInline() > inlineHighWater {
 		return nil

@@ -138,14 +138,14 @@ func (k *Keeper) current() *view {
 }
 
 // Hear takes what a worker says with its renewal, and completes the answer.
-func (k *Keeper) Hear(t *tree.Tx, worker string, disk *api.DiskReport, reply *api.RenewReply) {
+func (k *Keeper) Hear(worker string, disk *api.DiskReport, reply *api.RenewReply) {
 	v := k.current()
 	free, known := v.freeBeside(worker)
 	if free == 0 { // writers may fail by that
 		v = k.refresh()
 		free, known = v.freeBeside(worker)
 	}
-	reply.Layout, reply.Silent, reply.FreeElsewhere, reply.Inline = v.layout, v.silent, free, k.inlineVolumes(t, v, worker, disk)
+	reply.Layout, reply.Silent, reply.FreeElsewhere = v.layout, v.silent, free
 	reply.SpaceUncertain = !known || time.Now().UnixNano() < k.freedByNs.Load()
 	k.mu.Lock()
 	defer k.mu.Unlock()

@@ -169,7 +169,8 @@ func (m *term) renew(id uint64, disk *api.DiskReport) (*api.RenewReply, error) {
 		worker := t.Session(id).GetWorker()
 		if reply.Expired = worker == ""; !reply.GetExpired() {
 			m.missed[id], reply.Tombstones = 0, t.Tombstones(worker, 1000)
-			m.keeper.Hear(t, worker, disk, reply)
+			m.keeper.Hear(worker, disk, reply)
+			reply.Inline = m.keeper.InlineVolumes(t, worker, disk)
 		}
 		return nil
 	})

@@ -144,7 +144,8 @@ func (s *Server) Renew(ctx context.Context, r *api.RenewRequest) (*api.RenewRepl
 			reply.Tombstones = t.Tombstones(worker, maxTombstones)
 			s.use.noteDrafts(r.GetDisk().GetWriting(), s.Clock.Now())
 			s.Uploader.Hear(t, r.GetDisk(), reply)
-			s.Upkeep.Hear(t, worker, r.GetDisk(), reply)
+			s.Upkeep.Hear(worker, r.GetDisk(), reply)
+			reply.Inline = s.Upkeep.InlineVolumes(t, worker, r.GetDisk())
 		}
 		return nil
 	})
