@@ -29,7 +29,7 @@ import (
 	"millrace/internal/testmode"
 )
 
-// bindNative binds a native under-store at /n, whose records have checksums or not.
+// bindNative binds a native under-store at /n, whose records have checksums or not. With them comes the write-ahead log.
 func (m *instance) bindNative(t *testing.T, checksums bool) {
 	t.Helper()
 	commands := []fsm.Command{
@@ -37,7 +37,8 @@ func (m *instance) bindNative(t *testing.T, checksums bool) {
 		{AddUFS: &fsm.AddUFS{Path: "/n", URI: "native:", BlockSize: 1 << 20, Freshness: fsm.FreshTTL, Native: &fsm.Native{Key: []byte("k")}}},
 	}
 	if checksums {
-		commands = append(commands, fsm.Command{UseFeature: &fsm.UsedFeature{Name: feature.Checksums}})
+		commands = append(commands, fsm.Command{UseFeature: &fsm.UsedFeature{Name: feature.Checksums}},
+			fsm.Command{UseFeature: &fsm.UsedFeature{Name: feature.WAL}})
 	}
 	for _, c := range commands {
 		_, err := m.raft.Apply(t.Context(), c)
@@ -307,6 +308,31 @@ func TestDamagedLogWaitsForAMajority(t *testing.T) {
 	g.awaitContent(want)
 }
 
+// A master whose write-ahead log is damaged or gone may lack what it has acknowledged. It is rebuilt.
+func TestDamagedWriteAheadLog(t *testing.T) {
+	t.Parallel()
+	for cause, harm := range map[string]func(t *testing.T, path string){
+		"checksum": func(t *testing.T, path string) { t.Helper(); flip(t, path, "target-10") },
+		"missing":  func(t *testing.T, path string) { t.Helper(); must.OK(t, os.Remove(path)) },
+	} {
+		t.Run(cause, func(t *testing.T) {
+			t.Parallel()
+			g, _ := nativeGroup(t)
+			number, l := g.leader()
+			l.m.makeLinks(t, 10, 11)
+			want, err := l.m.content()
+			must.OK(t, err)
+			g.stop(number)
+			harm(t, filepath.Join(g.deps[number].DataDir, "raft.wal"))
+			c := g.start(number)
+			g.awaitContent(want)
+			if found := c.master.journal.Last().Cause; !strings.Contains(found, "raft.wal is damaged") || !strings.HasSuffix(found, cause) {
+				t.Errorf("it has found %q", found)
+			}
+		})
+	}
+}
+
 // The first master of a group that has grown knows the others only from its state. It must find them
 // again when it has emptied that, must not begin a cluster of its own, and must not obey another cluster.
 func TestRebuildWithoutConfiguredMasters(t *testing.T) {
@@ -336,8 +362,10 @@ func TestRebuildWithoutConfiguredMasters(t *testing.T) {
 // A single master with a damaged file of Raft's does not start. recover then keeps all that its state has.
 func TestRecoverADamagedMaster(t *testing.T) {
 	t.Parallel()
+	mustMove := map[string][]string{"logs": {"raft.db", "raft.wal"}, "target-19": {"raft.wal"}}
 	for text, file := range map[string]string{
-		"target-15": "raft.db", "CurrentTerm": "raft.db", "logs": "raft.db", "disk": "founding.json", "Index": "snapshots/*/meta.json",
+		"target-15": "raft.db", "CurrentTerm": "raft.db", "logs": "raft.db", "target-19": "raft.wal",
+		"disk": "founding.json", "Index": "snapshots/*/meta.json",
 	} {
 		t.Run(text, func(t *testing.T) {
 			t.Parallel()
@@ -347,7 +375,9 @@ func TestRecoverADamagedMaster(t *testing.T) {
 			c.m.bindNative(t, true)
 			c.m.makeLinks(t, 0, 10)
 			must.OK(t, c.m.node.Snapshot())
-			c.m.makeLinks(t, 10, 20)
+			c.m.makeLinks(t, 10, 19)
+			must.OK(t, c.m.node.Scrub(t.Context())) // which moves them to raft.db
+			c.m.makeLinks(t, 19, 20)
 			c.stop()
 			paths, err := filepath.Glob(filepath.Join(dir, file))
 			must.OK(t, err)
@@ -357,8 +387,13 @@ func TestRecoverADamagedMaster(t *testing.T) {
 			}
 			o := offlineAt(dir)
 			o.Config.ID = "m"
-			if _, err = o.Recover(t.Context(), true); text == "logs" && strings.Contains(fmt.Sprint(err), "move that file away") {
-				must.OK(t, os.Remove(paths[0]))
+			_, err = o.Recover(t.Context(), true)
+			for _, name := range mustMove[text] {
+				path := filepath.Join(dir, name)
+				if !strings.Contains(fmt.Sprint(err), path) || !strings.Contains(err.Error(), "move that file away") {
+					t.Fatalf("with %s, recover says %v", name, err)
+				}
+				must.OK(t, os.Remove(path))
 				_, err = o.Recover(t.Context(), true)
 			}
 			must.OK(t, err)
@@ -366,6 +401,27 @@ func TestRecoverADamagedMaster(t *testing.T) {
 				t.Errorf("the last link is lost, or: %v", err)
 			}
 		})
+	}
+}
+
+func TestRecoverTakesTheWriteAheadLog(t *testing.T) {
+	t.Parallel()
+	dir, cfg := t.TempDir(), testConfig()
+	cfg.ID = "m"
+	c := start(t, dir, nil, cfg)
+	c.m.bindNative(t, true)
+	c.m.makeLinks(t, 0, 10)
+	c.stop()
+	if b, err := os.ReadFile(filepath.Join(dir, "raft.db")); err != nil || bytes.Contains(b, []byte("target-9")) {
+		t.Fatalf("raft.db has the last link, or: %v", err)
+	}
+	must.OK(t, os.Remove(filepath.Join(dir, stateFile)))
+	o := offlineAt(dir)
+	o.Config.ID = "m"
+	_, err := o.Recover(t.Context(), true)
+	must.OK(t, err)
+	if got, err := startsWith(t, dir); err != nil || !strings.Contains(got, "target-9") {
+		t.Errorf("the last link is lost, or: %v", err)
 	}
 }
 

@@ -9,6 +9,7 @@
 //	fsm                    the replicated state machine and its file
 //	tree                   the tables and operations of native under-stores, within it
 //	upkeep                 the copies of their segments: placement, repair, scrubbing, compaction
+//	internal/wal           a write-ahead log in front of Raft's log store
 //	internal/consensus     a Raft node for any state machine
 //	internal/replica       both joined; whether this master leads
 //	internal/members       what is heard of workers, clients and masters

@@ -91,9 +91,10 @@ func (m *instance) wireCluster() {
 		SnapshotInterval: cfg.RaftSnapshotInterval.Std(), SnapshotEntries: cfg.RaftSnapshotEntries, TrailingEntries: cfg.RaftTrailingEntries,
 	}, consensus.Deps{
 		Dir: deps.DataDir, Listener: deps.Raft, Security: deps.Security, Log: m.log, FSM: m.store, FSMFiles: []string{stateFile},
-		Applied:   func() uint64 { return m.store.State().Index },
-		AddressOf: func(id string) string { return m.store.State().Masters[id].GRPC },
-		OnSuspend: m.callers.CloseConns, // calls that wait for the disk are repeated at another master
+		Applied:    func() uint64 { return m.store.State().Index },
+		WALAllowed: func() bool { return m.store.State().Uses(feature.WAL) },
+		AddressOf:  func(id string) string { return m.store.State().Masters[id].GRPC },
+		OnSuspend:  m.callers.CloseConns, // calls that wait for the disk are repeated at another master
 	})
 	address := cfg.AdvertiseGRPC
 	if address == "" {

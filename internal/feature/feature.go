@@ -97,6 +97,8 @@ const (
 	Leases = "directory-leases"
 	// Inline has small commits carry their bytes, which the masters keep until they are moved into segments.
 	Inline = "inline-bytes"
+	// WAL has each master keep the newest entries of its Raft log in a write-ahead log.
+	WAL = "raft-wal"
 )
 
 // Feature is something that all members of some kinds must know before it is
@@ -155,6 +157,7 @@ func All() []Feature {
 		{Name: Checksums, Does: "checks each record of the masters' state when it is read"},
 		{Name: Leases, Does: "lets mounts open cached files without asking the leader"},
 		{Name: Inline, Does: "commits small files together with their bytes", Workers: true},
+		{Name: WAL, Does: "keeps the newest Raft entries in a write-ahead log"},
 	}
 }
 

@@ -73,6 +73,14 @@ func Forget(f File, off, n int64) error {
 	return nil
 }
 
+// SyncData is f.Sync without the file's times, so that an overwrite waits for no journal.
+func SyncData(f File) error {
+	if file, ok := f.(*osFile); ok {
+		return file.control("fdatasync", unix.Fdatasync)
+	}
+	return f.Sync()
+}
+
 // LostWrite returns the error with which the kernel failed to write something of
 // f since f was opened or last asked, nil if it did not, or cannot tell. It waits
 // for no disk.

@@ -26,6 +26,7 @@ const (
 	lookups, changes, commits, extents = "lookups", "changes", "commits", "calls for extents"
 	socketCalls                        = "calls through a socket"
 	logSyncs, otherSyncs               = "syncs of the log", "other syncs"
+	checkpointSyncs                    = "syncs of the log's checkpoints"
 )
 
 // calls returns those that the master of `up` has had.
@@ -65,9 +66,12 @@ func (s *site) costsAtMost(what string, want costs, do func(name string) error) 
 		got[kind] -= before[kind]
 	}
 	for file, n := range syncs {
-		if filepath.Base(file) == "raft.db" {
+		switch filepath.Base(file) {
+		case "raft.wal":
 			got[logSyncs] += n
-		} else {
+		case "raft.db":
+			got[checkpointSyncs] += n
+		default:
 			got[otherSyncs] += n
 		}
 	}
@@ -130,17 +134,17 @@ func TestCostsOfSmallFiles(t *testing.T) {
 			if kind == "write-back" {
 				byPath = 1
 			}
-			s.costsAtMost("write", costs{lookups: byPath, changes: 1, commits: 1, logSyncs: 4}, func(name string) error {
+			s.costsAtMost("write", costs{lookups: byPath, changes: 1, commits: 1, logSyncs: 2}, func(name string) error {
 				return os.WriteFile(s.path(name), []byte(text(name)), 0o644)
 			})
-			s.costsAtMost("write of a segment", costs{lookups: byPath, changes: 1, commits: 1, logSyncs: 4, otherSyncs: 1}, func(name string) error {
+			s.costsAtMost("write of a segment", costs{lookups: byPath, changes: 1, commits: 1, logSyncs: 2, otherSyncs: 1}, func(name string) error {
 				return os.WriteFile(s.path(name+".long"), make([]byte, block.MaxInline+1), 0o644)
 			})
-			s.costsAtMost("unpack", costs{lookups: 2 * byPath, changes: 2, commits: 1, logSyncs: 6}, func(name string) error {
+			s.costsAtMost("unpack", costs{lookups: 2 * byPath, changes: 2, commits: 1, logSyncs: 3}, func(name string) error {
 				f := s.create(name+".tar", text(name))
 				return errors.Join(f.Chown(os.Getuid(), os.Getgid()), f.Chmod(0o640), f.Close())
 			})
-			s.costsAtMost("rename", costs{lookups: 2 * byPath, changes: 1, logSyncs: 2}, func(name string) error {
+			s.costsAtMost("rename", costs{lookups: 2 * byPath, changes: 1, logSyncs: 1}, func(name string) error {
 				return unix.Rename(s.path(name), s.path(name+".new"))
 			})
 			s.costsAtMost("first read", costs{lookups: byPath}, func(name string) error { return s.shows(name+".new", text(name)) })
@@ -149,7 +153,7 @@ func TestCostsOfSmallFiles(t *testing.T) {
 				s.ok(unix.Statx(unix.AT_FDCWD, s.path("f1.new"), unix.AT_STATX_FORCE_SYNC, unix.STATX_BASIC_STATS, &unix.Statx_t{}))
 				s.fails(unix.Access(s.path("missing"), unix.F_OK), unix.ENOENT)
 			})
-			s.costsAtMost("unlink", costs{lookups: byPath, changes: 1, logSyncs: 2}, func(name string) error { return unix.Unlink(s.path(name + ".new")) })
+			s.costsAtMost("unlink", costs{lookups: byPath, changes: 1, logSyncs: 1}, func(name string) error { return unix.Unlink(s.path(name + ".new")) })
 			s.sh(`git init -q --template= . && mkdir d && echo a > d/a && git add . &&
 				git -c user.name=t -c user.email=t@localhost -c maintenance.auto=false commit -qm all`)
 			s.needsNoLookup("git status", func() { s.sh(`test -z "$(git --no-optional-locks status --porcelain)"`) })

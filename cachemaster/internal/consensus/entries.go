@@ -106,13 +106,13 @@ func (n *Node) checkCut(index uint64) error {
 	if err = cmp.Or(beforeErr, afterErr, err); err != nil || !missing || newer != nil || min(before, after) < index {
 		return err
 	}
-	return damage.Errorf(n.logDB.path, "entry %d is missing", index)
+	return damage.Errorf(n.logDB.bolt.path, "entry %d is missing", index)
 }
 
 // checkStored verifies what Raft will read when it starts, and would panic on or trust.
 func (n *Node) checkStored(ctx context.Context) error {
 	last, err := n.checkLog(ctx)
-	if err != nil {
+	if err = cmp.Or(n.logDB.Complete(), err); err != nil {
 		return err
 	}
 	// Each is absent at first. Damage to a value is in Err, and damage to a key makes it absent.
@@ -120,13 +120,15 @@ func (n *Node) checkStored(ctx context.Context) error {
 	voteTerm, _ := n.logDB.GetUint64([]byte(voteTermKey))
 	candidate, _ := n.logDB.Get([]byte(candidateKey))
 	if n.logDB.Err() == nil && (term < max(last.Term, voteTerm) || candidate != nil && voteTerm == 0) {
-		return damage.Errorf(n.logDB.path, "its term or its vote is missing")
+		return damage.Errorf(n.logDB.bolt.path, "its term or its vote is missing")
 	}
 	return n.logDB.Err()
 }
 
 // Scrub reads the log and the newest snapshot. Damage to the former stops the node. The latter is replaced.
 func (n *Node) Scrub(ctx context.Context) error {
+	// The write-ahead log is read only at the start, so nothing stays in it for long. Failed tells of an error.
+	_ = n.logDB.write(n.logDB.Checkpoint)
 	if _, err := n.checkLog(ctx); damage.In(err) != nil {
 		return n.logDB.fail(err)
 	} else if err != nil {

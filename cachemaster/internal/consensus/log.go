@@ -15,21 +15,21 @@ import (
 
 	"github.com/hashicorp/raft"
 	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
-	"go.etcd.io/bbolt"
-	bolterrors "go.etcd.io/bbolt/errors"
 
 	"millrace/cachemaster/internal/damage"
+	"millrace/cachemaster/internal/wal"
 	"millrace/internal/errs"
+	"millrace/internal/vfs"
 )
 
-// raftLog is the file of Raft's log, term and vote. The kernel reports a write that did not
-// reach the disk only once, and keeps showing the lost data while it is cached: further writes
-// would build on data that is not there. So after the first such failure the file refuses all
+// raftLog has Raft's log, term and vote in a bbolt file, and the newest entries in a write-ahead log. The kernel
+// reports a write that did not reach the disk only once, and keeps showing the lost data while it is cached:
+// further writes would build on data that is not there. So after the first such failure it refuses all
 // writes and the master exits; the next start reads what is on the disk.
 type raftLog struct {
-	*raftboltdb.BoltStore
+	*wal.Log
 
-	path     string
+	bolt     boltStore
 	failOnce sync.Once
 	failed   chan struct{}
 	failure  error // set before failed is closed
@@ -42,28 +42,38 @@ var (
 	_ raft.StableStore = (*raftLog)(nil)
 )
 
-func openRaftLog(dir string) (*raftLog, error) {
-	l := &raftLog{path: filepath.Join(dir, logFile), failed: make(chan struct{})}
-	opener := damage.Opener{Buckets: []string{"conf", "logs"}}
-	var err error
-	l.BoltStore, err = raftboltdb.New(raftboltdb.Options{
-		Path: l.path,
-		// The list of free pages is long after a long log was cut, and each append would write it.
-		BoltOptions: &bbolt.Options{Timeout: damage.LockTimeout, OpenFile: opener.OpenFile, NoFreelistSync: true, FreelistType: bbolt.FreelistMapType},
-	})
-	if err != nil {
+// generationKey has that of the write-ahead log. It is absent until there is one.
+const generationKey = "WALGeneration"
+
+// openRaftLog opens the files. walAllowed is as in Deps.
+func openRaftLog(dir string, walAllowed func() bool) (_ *raftLog, err error) {
+	l := &raftLog{failed: make(chan struct{})}
+	if l.bolt, err = openBolt(filepath.Join(dir, logFile)); err != nil {
 		return nil, fmt.Errorf("open Raft log: %w", err)
+	}
+	generation, err := l.GetUint64([]byte(generationKey))
+	if err == nil || errors.Is(err, raftboltdb.ErrKeyNotFound) {
+		l.Log, err = wal.Open(wal.Deps{
+			FS: vfs.OS(), Path: filepath.Join(dir, walFile), Store: l.bolt, Allowed: walAllowed, Generation: generation,
+			SetGeneration: func(next uint64) error { return l.SetUint64([]byte(generationKey), next) },
+		})
+	}
+	if err != nil {
+		return nil, errors.Join(fmt.Errorf("open Raft log: %w", err), l.bolt.Close())
 	}
 	return l, nil
 }
 
-// checked returns the entries with their checksums.
-func (l *raftLog) checked() checkedLog { return checkedLog{LogStore: l, path: l.path} }
+// Close closes the files.
+func (l *raftLog) Close() error { return errors.Join(l.Log.Close(), l.bolt.Close()) }
 
-// Failed is closed when the file takes nothing more, for a reason that Err gives.
+// checked returns the entries with their checksums.
+func (l *raftLog) checked() checkedLog { return checkedLog{LogStore: l, path: l.bolt.path} }
+
+// Failed is closed when the log takes nothing more, for a reason that Err gives.
 func (l *raftLog) Failed() <-chan struct{} { return l.failed }
 
-// Err returns why the file takes nothing more, or nil.
+// Err returns why the log takes nothing more, or nil.
 func (l *raftLog) Err() error {
 	select {
 	case <-l.failed:
@@ -73,16 +83,20 @@ func (l *raftLog) Err() error {
 	}
 }
 
-// write does one change of the file, unless an earlier one failed.
+// write does one change, unless an earlier one failed.
 func (l *raftLog) write(change func() error) error {
 	if err := l.Err(); err != nil {
 		return err
 	}
-	err := damage.Guard(l.path, change)
+	err := change()
 	if err == nil || isFull(err) {
 		return err
 	}
-	return l.fail(errs.E(errs.Unavailable, "write Raft log", l.path, err).WithHint("check the disk, and start the master again"))
+	path := l.bolt.path
+	if failed, ok := errors.AsType[*fs.PathError](err); ok {
+		path = failed.Path
+	}
+	return l.fail(errs.E(errs.Unavailable, "write Raft log", path, err).WithHint("check the disk, and start the master again"))
 }
 
 // fail refuses all further writes, and returns the first reason.
@@ -102,15 +116,6 @@ func isFull(err error) bool {
 	return ok && refused.Op == "write" && (errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT))
 }
 
-// GetLog implements raft.LogStore.
-func (l *raftLog) GetLog(index uint64, entry *raft.Log) error {
-	err := damage.Guard(l.path, func() error { return l.BoltStore.GetLog(index, entry) })
-	if err == nil || errors.Is(err, raft.ErrLogNotFound) || errors.Is(err, bolterrors.ErrDatabaseNotOpen) || damage.In(err) != nil {
-		return err
-	}
-	return damage.Errorf(l.path, "entry %d cannot be decoded", index)
-}
-
 // StoreLog implements raft.LogStore.
 func (l *raftLog) StoreLog(entry *raft.Log) error { return l.StoreLogs([]*raft.Log{entry}) }
 
@@ -120,14 +125,14 @@ func (l *raftLog) StoreLogs(entries []*raft.Log) error {
 		l.entries.Add(1)
 		l.bytes.Add(uint64(len(entry.Data)))
 	}
-	return l.write(func() error { return l.BoltStore.StoreLogs(entries) })
+	return l.write(func() error { return l.Log.StoreLogs(entries) })
 }
 
 func (l *raftLog) volume() volume { return volume{l.entries.Load(), l.bytes.Load()} }
 
 // DeleteRange implements raft.LogStore.
 func (l *raftLog) DeleteRange(first, last uint64) error {
-	return l.write(func() error { return l.BoltStore.DeleteRange(first, last) })
+	return l.write(func() error { return l.Log.DeleteRange(first, last) })
 }
 
 // Term and vote end with a mark and a checksum. Earlier releases ignore them in a number, and take
@@ -140,21 +145,18 @@ func valueChecksum(key, value []byte) []byte {
 
 // Set implements raft.StableStore.
 func (l *raftLog) Set(key, value []byte) error {
-	return l.write(func() error { return l.BoltStore.Set(key, slices.Concat(value, valueChecksum(key, value))) })
+	return l.write(func() error { return l.bolt.Set(key, slices.Concat(value, valueChecksum(key, value))) })
 }
 
 // Get implements raft.StableStore.
-func (l *raftLog) Get(key []byte) (stored []byte, err error) {
-	err = damage.Guard(l.path, func() (err error) {
-		stored, err = l.BoltStore.Get(key)
-		return err
-	})
+func (l *raftLog) Get(key []byte) ([]byte, error) {
+	stored, err := l.bolt.Get(key)
 	n := bytes.LastIndex(stored, []byte(valueMark))
 	if err != nil || n < 0 {
 		return stored, err
 	}
 	if !bytes.Equal(stored[n:], valueChecksum(key, stored[:n])) {
-		return nil, l.fail(damage.Errorf(l.path, "%s does not match its checksum", key))
+		return nil, l.fail(damage.Errorf(l.bolt.path, "%s does not match its checksum", key))
 	}
 	return stored[:n], nil
 }
@@ -165,7 +167,7 @@ func (l *raftLog) GetUint64(key []byte) (uint64, error) {
 	if err != nil {
 		return 0, err
 	} else if len(b) < 8 {
-		return 0, l.fail(damage.Errorf(l.path, "%s is cut short", key))
+		return 0, l.fail(damage.Errorf(l.bolt.path, "%s is cut short", key))
 	}
 	return binary.BigEndian.Uint64(b), nil
 }

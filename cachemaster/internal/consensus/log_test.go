@@ -10,9 +10,12 @@ import (
 	"github.com/hashicorp/raft"
 
 	"millrace/internal/errs"
+	"millrace/internal/must"
 	"millrace/internal/testenv"
 	"millrace/test/disk"
 )
+
+func always() bool { return true }
 
 // TestRaftLogLosesWrites: after a write that did not reach the disk the log takes
 // nothing more, also when the disk is well again. What was acknowledged before is
@@ -32,7 +35,7 @@ func TestRaftLogLosesWrites(t *testing.T) {
 	})
 	open := func() *raftLog {
 		t.Helper()
-		l, err := openRaftLog(m.Dir)
+		l, err := openRaftLog(m.Dir, always)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -102,37 +105,47 @@ func TestRaftLogLosesWrites(t *testing.T) {
 	}
 }
 
-// TestRaftLogIsFull: a write that a full disk refuses changes nothing, and the log
-// goes on when there is room again.
+// TestRaftLogIsFull: a write that a full disk refuses changes nothing, and the log goes on when there is
+// room again. Until then the write-ahead log takes what fits, also after a restart.
 func TestRaftLogIsFull(t *testing.T) {
 	t.Parallel()
 	testenv.Require(t, testenv.Mounts)
-	small, err := disk.NewSmall(filepath.Join(t.TempDir(), "disk"), 1<<20)
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		if err := small.Close(); err != nil {
-			t.Error(err)
-		}
-	})
-	l, err := openRaftLog(small.Dir)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer l.Close()
-	free, err := small.Fill()
-	if err != nil {
-		t.Fatal(err)
-	}
-	entry := &raft.Log{Index: 1, Term: 1, Data: make([]byte, 100<<10)}
-	if err := l.StoreLog(entry); !errors.Is(err, syscall.ENOSPC) || l.Err() != nil {
-		t.Errorf("a full disk: %v, %v", err, l.Err())
-	}
-	if err := free(); err != nil {
-		t.Fatal(err)
-	}
-	if err := l.StoreLog(entry); err != nil {
-		t.Errorf("with room again: %v", err)
+	for name, allowed := range map[string]func() bool{"bbolt alone": nil, "write-ahead log": always} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			small, err := disk.NewSmall(filepath.Join(t.TempDir(), "disk"), 8<<20)
+			must.OK(t, err)
+			t.Cleanup(func() { must.OK(t, small.Close()) })
+			l, err := openRaftLog(small.Dir, allowed)
+			must.OK(t, err)
+			defer func() { must.OK(t, l.Close()) }()
+			last := uint64(0)
+			store := func(size int) error {
+				err := l.StoreLog(&raft.Log{Index: last + 1, Term: 1, Data: make([]byte, size)})
+				if err == nil {
+					last++
+				}
+				return err
+			}
+			must.OK(t, store(1))
+			free, err := small.Fill()
+			must.OK(t, err)
+			for err == nil && last < 100 {
+				err = store(100 << 10)
+			}
+			if !errors.Is(err, syscall.ENOSPC) || l.Err() != nil {
+				t.Errorf("a full disk: %v, %v", err, l.Err())
+			}
+			if allowed != nil {
+				must.OK(t, l.Close())
+				l, err = openRaftLog(small.Dir, allowed)
+				must.OK(t, err)
+				must.OK(t, store(1))
+			}
+			must.OK(t, errors.Join(free(), store(100<<10)))
+			for i := range last {
+				must.OK(t, l.GetLog(i+1, new(raft.Log)))
+			}
+		})
 	}
 }

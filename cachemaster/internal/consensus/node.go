@@ -30,6 +30,7 @@ import (
 const (
 	idFile        = "id"
 	logFile       = "raft.db"
+	walFile       = "raft.wal"
 	keptSnapshots = 2
 )
 
@@ -60,6 +61,8 @@ type Deps struct {
 	Applied func() uint64
 	// FSMFiles are the FSM's files in Dir. Disk space is reserved in them, as in the log.
 	FSMFiles []string
+	// WALAllowed reports whether the FSM's files keep every build from starting that would ignore the write-ahead log.
+	WALAllowed func() bool
 	// AddressOf returns where clients reach the node with an ID.
 	AddressOf func(id string) string
 	// OnSuspend is called when Suspended has become an error. It may be nil.
@@ -123,7 +126,7 @@ func (n *Node) Open(ctx context.Context) (err error) {
 	}
 	n.conf = raftConfig(n.cfg, n.id)
 	n.conf.Logger = newRaftLogger(n.deps.Log)
-	if n.logDB, err = openRaftLog(n.deps.Dir); err != nil {
+	if n.logDB, err = openRaftLog(n.deps.Dir, n.deps.WALAllowed); err != nil {
 		return err
 	}
 	if n.snaps, err = openSnapshots(n.deps.Dir, keptSnapshots, n.conf.Logger); err != nil {

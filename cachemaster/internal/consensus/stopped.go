@@ -36,7 +36,7 @@ func HasLog(dir string) bool {
 // OpenStopped opens a data directory. It is errs.Busy while a node runs there.
 func OpenStopped(dir string) (_ *Stopped, err error) {
 	s := &Stopped{dir: dir}
-	if s.log, err = openRaftLog(dir); errors.Is(err, bolterrors.ErrTimeout) {
+	if s.log, err = openRaftLog(dir, nil); errors.Is(err, bolterrors.ErrTimeout) {
 		return nil, errs.E(errs.Busy, "", "", errors.New("it is in use by a master")).WithHint("stop that first")
 	} else if err != nil {
 		return nil, err
@@ -72,7 +72,7 @@ func (s *Stopped) RestoreAfter(index uint64, into raft.FSM) (uint64, error) {
 // Discard removes the Raft state and the origin from a data directory, but not the ID. No node runs
 // there, and the group does not count on it any more.
 func Discard(dir string) error {
-	for _, name := range []string{originFile, logFile, snapshotsDir} {
+	for _, name := range []string{originFile, walFile, logFile, snapshotsDir} {
 		if err := os.RemoveAll(filepath.Join(dir, name)); err != nil {
 			return err
 		}
@@ -107,6 +107,9 @@ func (s *Stopped) ForceNewCluster(c NewCluster) (err error) {
 		return err
 	}
 	if err := s.snaps.removeHidden(); err != nil {
+		return err
+	}
+	if err := s.log.write(s.log.Log.Discard); err != nil {
 		return err
 	}
 	if err := s.log.DeleteRange(0, math.MaxUint64); err != nil {

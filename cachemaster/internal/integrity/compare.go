@@ -39,11 +39,12 @@ type answer struct {
 }
 
 // Lead compares the masters regularly, until ctx ends. It also activates feature.Checksums for trees,
-// where a wrong record would give wrong bytes. Other clusters keep the way back to an earlier release.
+// where a wrong record would give wrong bytes, and feature.WAL. Other clusters keep the way back to an earlier release.
 func (s *Service) Lead(ctx context.Context) {
 	for wait.For(ctx, compareInterval) == nil {
 		if s.Raft.State().Uses(feature.Native) && s.Node.CheckSpace() == nil {
 			_ = s.UseIfKnown(ctx, feature.Checksums) // digests do until all masters know it
+			_ = s.UseIfKnown(ctx, feature.WAL)       // appends are slower until then
 		}
 		if s.Node.Alone() {
 			continue

@@ -26,6 +26,7 @@ func (s *Service) admitDrafts(ctx context.Context, op *api.TreeOp) error {
 	if err == nil { // nobody can downgrade any more, so these cost nothing
 		_ = s.UseIfKnown(ctx, feature.Inline)    // workers sync all bytes until all members know it
 		_ = s.UseIfKnown(ctx, feature.Checksums) // digests do until all masters know it
+		_ = s.UseIfKnown(ctx, feature.WAL)       // appends are slower until then
 		return s.History.UseEpochs(ctx)
 	} else if op.GetDraftStep() != nil {
 		return err
