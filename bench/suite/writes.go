@@ -92,9 +92,9 @@ func smallFiles(s Sizes) []smallWork {
 		{"tiny", settled(s, work.Write(tiny, 1)), 1.5, 0.6},
 		{"read-back", afterWriting(tiny, work.Steps(work.InOrder(tiny), work.Compare(tiny))), 1, 0.5},
 		{"untar", settled(s, work.Untar(tree)), 1.5, 0.6},
-		{"create", work.Create(own), 1, 0.5},
-		{"rename", afterWriting(own, work.Rename(own)), 1, 0.5},
-		{"unlink", afterWriting(own, work.Unlink(own)), 1, 0.5},
+		{"create", settled(s, work.Create(own)), 1, 0.5},
+		{"rename", settled(s, afterWriting(own, work.Rename(own))), 1, 0.5},
+		{"unlink", settled(s, afterWriting(own, work.Unlink(own))), 1, 0.5},
 		{"import-pandas", work.ImportPandas(s.count(10, 1)), 1.2, 1.2},
 		{"git-status", work.GitStatus(tree, s.count(20, 1)), 1.2, 1.2},
 	}
