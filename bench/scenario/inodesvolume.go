@@ -16,6 +16,7 @@ import (
 	"millrace/cachemaster/fsm"
 	"millrace/cachemaster/tree"
 	"millrace/client"
+	"millrace/internal/feature"
 	"millrace/ufs"
 )
 
@@ -95,6 +96,7 @@ func (v *volume) fillOffline(ctx context.Context, n int) error {
 	if err != nil {
 		return err
 	}
+	err = useFeatures(store, feature.Checksums, feature.WAL)
 	for i := 0; i < n && err == nil; i += dirFiles {
 		err = errors.Join(v.apply(store, i, min(i+dirFiles, n)), context.Cause(ctx))
 	}
@@ -110,13 +112,28 @@ func (v *volume) fillOffline(ctx context.Context, n int) error {
 	return err
 }
 
-// apply makes a range of files in one batch.
+// useFeatures activates what a new cluster does after a minute. Otherwise the measurements would be
+// those of a master that adds checksums to its records after an upgrade.
+func useFeatures(store *fsm.Store, names ...string) error {
+	return applyEntries(store, len(names), func(i int) ([]byte, error) {
+		return fsm.Command{UseFeature: &fsm.UsedFeature{Name: names[i]}}.Encode()
+	})
+}
+
+// apply makes a range of files.
 func (v *volume) apply(store *fsm.Store, from, to int) error {
-	state, batch := store.State(), make([]*raft.Log, to-from)
-	for i := range batch {
+	return applyEntries(store, to-from, func(i int) ([]byte, error) {
 		at := v.file(from + i)
 		made := &api.TreeMake{At: &api.TreeName{Dir: at.Dir, Name: []byte(at.Name)}, Type: unix.S_IFREG}
-		data, err := fsm.EncodeTreeOp(&api.TreeOp{Volume: at.Mount, TimeNs: time.Now().UnixNano(), Change: &api.TreeOp_Make{Make: made}})
+		return fsm.EncodeTreeOp(&api.TreeOp{Volume: at.Mount, TimeNs: time.Now().UnixNano(), Change: &api.TreeOp_Make{Make: made}})
+	})
+}
+
+// applyEntries applies n log entries in one batch.
+func applyEntries(store *fsm.Store, n int, entry func(int) ([]byte, error)) error {
+	state, batch := store.State(), make([]*raft.Log, n)
+	for i := range batch {
+		data, err := entry(i)
 		if err != nil {
 			return err
 		}
