@@ -105,6 +105,9 @@ func TestLeadersDiskFills(t *testing.T) {
 	}))
 	r.awaitComplaint(t, "disk of master "+old.Name, old.DataDir()+" is full", "is nearly full")
 	r.put(t, r.on(t, 0), "/scratch/file", 1000)
+	if _, err := os.Stat(filepath.Join(r.leader(t).DataDir(), "raft.wal")); !errors.Is(err, os.ErrNotExist) {
+		t.Errorf("the write-ahead log has taken the last free space: %v", err)
+	}
 	must.OK(t, free())
 	awaitDirectoryUp(t, old, 1)
 	r.verify(t)

@@ -126,7 +126,7 @@ func (n *Node) Open(ctx context.Context) (err error) {
 	}
 	n.conf = raftConfig(n.cfg, n.id)
 	n.conf.Logger = newRaftLogger(n.deps.Log)
-	if n.logDB, err = openRaftLog(n.deps.Dir, n.deps.WALAllowed); err != nil {
+	if n.logDB, err = openRaftLog(n.deps.Dir, n.mayCreateWAL); err != nil {
 		return err
 	}
 	if n.snaps, err = openSnapshots(n.deps.Dir, keptSnapshots, n.conf.Logger); err != nil {

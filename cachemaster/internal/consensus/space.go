@@ -119,3 +119,8 @@ func (n *Node) CheckSpace() error {
 	return errs.E(kind, "", "", fmt.Errorf("the disk of master %s is full, so that nothing can be changed; reads go on", n.id)).
 		WithHint("free space on the file system of " + n.deps.Dir)
 }
+
+// mayCreateWAL keeps the write-ahead log from taking the last free space.
+func (n *Node) mayCreateWAL() bool {
+	return n.deps.WALAllowed != nil && n.deps.WALAllowed() && n.measureShortage() == 0
+}
