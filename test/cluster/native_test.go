@@ -85,15 +85,15 @@ func (n *native) mountOn(t *testing.T, worker int) *Process {
 func (n *native) segmentsWith(t *testing.T, data []byte) []string {
 	t.Helper()
 	var files []string
-	must.OK(t, filepath.WalkDir(n.segments, func(p string, _ fs.DirEntry, _ error) error {
-		if b, _ := os.ReadFile(p); bytes.Contains(b, data[:64]) { // others are deleted meanwhile
-			files = append(files, p)
-		}
-		return nil
-	}))
-	if len(files) == 0 {
-		t.Fatal("no segment has the file's bytes")
-	}
+	must.Eventually(t, "a segment has the file's bytes", func() bool { // those of a small write come later
+		must.OK(t, filepath.WalkDir(n.segments, func(p string, _ fs.DirEntry, _ error) error {
+			if b, _ := os.ReadFile(p); bytes.Contains(b, data[:64]) { // others are deleted meanwhile
+				files = append(files, p)
+			}
+			return nil
+		}))
+		return len(files) > 0
+	})
 	return files
 }
 
