@@ -11,7 +11,8 @@
 //     numbers grow with a large state, but not beyond its size in bytes (snapshots.go).
 //   - Entries, term, vote, snapshots and the origin have checksums, which earlier releases ignore.
 //     What does not match is never returned, applied or sent; the error is a damage.Error.
-//   - Once Deps.WALAllowed has said so, the newest entries are in the write-ahead log alone. No node starts without it.
+//   - Once Deps.WALAllowed has said so and the disk has room, the newest entries are in the write-ahead log alone.
+//     No node starts without it then.
 //   - Only nodes of one generation connect to each other (see Origin).
 //   - A vote or an acknowledgement counts only for the node that gave it, whatever its address (transport.go).
 //   - A "not leader" error is returned only for a change that will never be committed.

@@ -39,7 +39,7 @@ type answer struct {
 }
 
 // Lead compares the masters regularly, until ctx ends. It also activates feature.Checksums for trees,
-// where a wrong record would give wrong bytes, and feature.WAL. Other clusters keep the way back to an earlier release.
+// where a wrong record would give wrong bytes, and feature.WAL. Other clusters can still be downgraded.
 func (s *Service) Lead(ctx context.Context) {
 	for wait.For(ctx, compareInterval) == nil {
 		if s.Raft.State().Uses(feature.Native) && s.Node.CheckSpace() == nil {
