@@ -179,6 +179,7 @@ func TestNativeOnTwoHosts(t *testing.T) {
 		"close-to-open": opensSeeCloses, "log": hostsAppendToOneLog, "ranges": hostsWriteOneFile, "programs": programsTakeTurns,
 		"borders": storesStayApart, "quota": quotasAreEnforced, "options": optionsGuardData, "sdk": sdkWritesNativeFiles,
 		"versions": readersSeeWholeVersions, "edits": editsAreNotCached, "holes": holesAreNotCached, "allocation": allocationsCountOnce,
+		"moves": movedDirectoriesLoseTheirPaths,
 	} {
 		t.Run(name, func(t *testing.T) {
 			dir := "/scratch/" + name + "/"

@@ -117,6 +117,19 @@ func (r *Retries) ExpectOnce(pid uint32, node uint64, p string) bool {
 	return true
 }
 
+// CameBack reports whether a thread's retry has brought it to a node with an outdated name, now or a moment ago. A
+// retry looks all names up, so the thread has begun there, by a descriptor or its working directory.
+func (r *Retries) CameBack(pid uint32, node uint64) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	last, _ := r.expected.Peek(retryKey{pid: pid})
+	byName, byNode := retryKey{pid: pid, name: last.name}, retryKey{pid: pid, node: node}
+	if x, _ := r.expected.Peek(byName); !x.looked && r.has(byName) {
+		r.put(byNode, RetryTimeout, false)
+	}
+	return r.has(byNode)
+}
+
 // Expects reports whether a thread's lookup of a name is a retry, and whether the thread will write.
 func (r *Retries) Expects(pid uint32, name string) (expected, toWrite bool) {
 	r.mu.Lock()

@@ -110,7 +110,7 @@ func (t *FS) InodeOf(id uint64) (mount, inode uint64) {
 // OpenBorrowed opens the file of e for a thread that has only a path node of it. The descriptor holds
 // a reference to the tree node, which the kernel may not know.
 func (t *FS) OpenBorrowed(e *client.Entry, in *gofuse.OpenIn, out *gofuse.OpenOut) gofuse.Status {
-	n := t.nodes.refer(e, 0, true)
+	n := t.nodes.refer(e, e.Path, 0, true)
 	o, why, status := t.open(t.Req.Life, n, &in.Caller, in.Flags)
 	if status != gofuse.OK {
 		t.nodes.forget(n, 1)
@@ -152,7 +152,7 @@ func (t *FS) SetAttrIfBorrowed(in *gofuse.SetAttrIn, out *gofuse.AttrOut) (_ gof
 
 // SetAttrOf answers a SETATTR of a path node with the file of e.
 func (t *FS) SetAttrOf(e *client.Entry, in *gofuse.SetAttrIn, out *gofuse.AttrOut) gofuse.Status {
-	n := t.nodes.refer(e, 0, true)
+	n := t.nodes.refer(e, e.Path, 0, true)
 	defer t.nodes.forget(n, 1)
 	defer out.SetTimeout(0)
 	return t.setAttr(n, in, out)

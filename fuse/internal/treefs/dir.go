@@ -2,6 +2,7 @@ package treefs
 
 import (
 	"context"
+	"path"
 	"time"
 
 	gofuse "github.com/hanwen/go-fuse/v2/fuse"
@@ -67,8 +68,9 @@ func (d openDir) List(ctx context.Context, _ bool, to *opendir.Feeder) (end bool
 
 func (d openDir) Describe(l opendir.Listed) gofuse.DirEntry { return d.fs.Describe(l.Name, l.Entry) }
 
+// Refer gives no node in a misnamed directory, where the kernel would have it at the old path.
 func (d openDir) Refer(l opendir.Listed, out *gofuse.EntryOut) {
-	if d.fs.mayList(l.Entry) {
+	if d.fs.mayList(l.Entry) && !d.fs.mayBeMisnamed(d.node, path.Dir(l.Entry.Path), time.Now()) {
 		d.fs.reply(out, l.Entry, false)
 	}
 }

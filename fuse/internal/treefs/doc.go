@@ -7,8 +7,8 @@
 //
 // Invariants:
 //   - The kernel caches names and attributes for a second or until the next lock is granted
-//     (answers.go), and never that a name is missing. An OPEN, a GETATTR or a lookup that finds
-//     a cached name outdated answers ESTALE, unseen by the program.
+//     (answers.go), and never that a name is missing. A request that finds a cached name outdated
+//     answers ESTALE, unseen by the program. A lookup that succeeds leaves that to the next request (moves.go).
 //   - A file that changes has one node, which is live: it has one page cache and one size, shows this
 //     mount's writes, and moves to each version that it hears of. It commits its own changes for that.
 //   - The node of a file that was written once is pinned to a version, and may be passed through. An edit

@@ -115,20 +115,24 @@ func (t *FS) Lookup(cancel <-chan struct{}, in *gofuse.InHeader, name string, ou
 	defer ctx.End()
 	sent, toWrite := t.Retries.Expects(in.Pid, name)
 	e, dirPath, err := t.Leader.Lookup(ctx, dir.child(name))
-	switch {
-	case err != nil:
+	if err != nil {
 		return t.status("lookup", dir, err)
-	case t.mayBeMisnamed(dir, dirPath, came) && (e != nil || t.mayExist(ctx, dir, name)) && t.Retries.ExpectOnce(in.Pid, dir.id, name):
+	}
+	switch misnamed := t.mayBeMisnamed(dir, dirPath, came) && !t.Retries.CameBack(in.Pid, dir.id); {
+	case e == nil && misnamed && t.mayExist(ctx, dir, name) && t.Retries.ExpectOnce(in.Pid, dir.id, name):
 		return kernel.Retry
 	case e == nil:
 		t.Retries.Missed(in.Pid, name)
 		return gofuse.ENOENT // which the kernel does not cache
+	case misnamed:
+		t.replyMisnamed(out, e, dir, name)
+		t.Retries.Arrived(in.Pid, name, out.NodeId) // this is no retry, so what an earlier one has left is void
 	default:
 		if n := t.reply(out, e, toWrite); sent {
 			t.Retries.Found(in.Pid, name, n.id)
 		}
-		return gofuse.OK
 	}
+	return gofuse.OK
 }
 
 // reply answers with the node for an entry. The names of links are not cached: an OPEN could not
@@ -138,8 +142,13 @@ func (t *FS) reply(out *gofuse.EntryOut, e *client.Entry, toWrite bool) *node {
 	if e.IsLink() || !e.Dir && e.Inode().Links > 1 {
 		named = 0
 	}
+	return t.replyAt(out, e, e.Path, named, toWrite)
+}
+
+// replyAt is reply for a node that the kernel has at a path, whose last name it may cache for a time.
+func (t *FS) replyAt(out *gofuse.EntryOut, e *client.Entry, p string, named time.Duration, toWrite bool) *node {
 	t.noteEdit(t.nodes.of(e.Inode().Number), e)
-	n := t.nodes.refer(e, named, toWrite)
+	n := t.nodes.refer(e, p, named, toWrite)
 	if e.Dir {
 		t.foundDirs.Add(e.Path, n)
 	}
@@ -156,6 +165,9 @@ func (t *FS) Forget(id, count uint64) { t.nodes.forget(t.nodes.get(id), count) }
 // Readlink implements dispatch.Nodes.
 func (t *FS) Readlink(_ <-chan struct{}, in *gofuse.InHeader) ([]byte, gofuse.Status) {
 	n := t.nodes.get(in.NodeId)
+	if t.checkName(in.Pid, n, n.path()) != nil {
+		return nil, kernel.Retry
+	}
 	if e := n.known(); e != nil && e.IsLink() {
 		return t.Links.Read(in.Pid, e.Attr), gofuse.OK
 	}

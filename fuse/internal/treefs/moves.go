@@ -6,7 +6,10 @@ import (
 	"sync"
 	"time"
 
+	gofuse "github.com/hanwen/go-fuse/v2/fuse"
+
 	"millrace/client"
+	"millrace/fuse/internal/kernel"
 	"millrace/fuse/internal/shared"
 	"millrace/internal/errs"
 	"millrace/internal/nspath"
@@ -45,23 +48,38 @@ func (t *FS) isGone(n *node, known, fresh *client.Entry, came time.Time) bool {
 	return (known == nil || known.Dir && fresh.Inode().Links == 0) && t.wasMovedOrRemoved(n, fresh, came)
 }
 
+// misname enters that the kernel has n at a path that it has lost. It returns that, and for how long the kernel may go by it.
+func (t *FS) misname(n *node) (string, time.Duration) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.misnamed = true
+	return t.moves.follow(n.name, n.nameSince), time.Until(n.named)
+}
+
+// replyMisnamed answers a lookup in a misnamed directory with a node that is misnamed too, so that the request
+// which follows sends the thread back. The lookup itself cannot: if it was to revalidate a name, the kernel takes
+// ESTALE as the end of that name alone, and asks in the same directory again.
+func (t *FS) replyMisnamed(out *gofuse.EntryOut, e *client.Entry, dir *node, name string) {
+	p, left := t.misname(dir)
+	t.misname(t.replyAt(out, e, shared.Join(p, name), max(left-kernel.AttrGrace, 1), false))
+	out.SetEntryTimeout(0)
+	out.SetAttrTimeout(0)
+}
+
 // mayExist reports whether a name that a misnamed directory lacks may be at the path which the
 // kernel has in mind. If not, it is missing either way, and who makes it is sent back then: the
 // kernel repeats mkdir(2) and its like when they answer ESTALE, but not when their lookups do.
 func (t *FS) mayExist(ctx context.Context, dir *node, name string) bool {
-	dir.mu.Lock()
-	p := t.moves.follow(dir.name, dir.nameSince)
-	dir.misnamed = true
-	dir.mu.Unlock()
+	p, _ := t.misname(dir)
 	_, err := t.Client.Stat(ctx, shared.Join(p, name), client.StatOptions{})
 	return errs.KindOf(err) != errs.NotFound
 }
 
-// checkDir is errs.Stale if a thread is to look again before it makes a name.
-func (t *FS) checkDir(pid uint32, dir *node, name string) error {
-	dir.mu.Lock()
-	misnamed := dir.misnamed && time.Now().Before(dir.named)
-	if dir.mu.Unlock(); misnamed && t.Retries.ExpectOnce(pid, dir.id, name) {
+// checkName is errs.Stale if a thread that has come to n, on its way to a name, is to look again first.
+func (t *FS) checkName(pid uint32, n *node, name string) error {
+	n.mu.Lock()
+	misnamed := n.misnamed && time.Now().Before(n.named)
+	if n.mu.Unlock(); misnamed && t.Retries.ExpectOnce(pid, n.id, name) {
 		return errs.Stale
 	}
 	return nil

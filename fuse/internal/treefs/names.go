@@ -43,7 +43,7 @@ func (t *FS) Moved(e *client.Entry) {
 }
 
 func (t *FS) make(dir *node, name string, by *gofuse.Caller, mode fileattr.NewMode, n client.NewInode) (*client.Entry, error) {
-	if err := t.checkDir(by.Pid, dir, name); err != nil {
+	if err := t.checkName(by.Pid, dir, name); err != nil {
 		return nil, err
 	}
 	n.Type, n.Attr = mode.Kind(), mode.Attr(by.Owner)
@@ -87,7 +87,7 @@ func (t *FS) Link(_ <-chan struct{}, in *gofuse.LinkIn, name string, out *gofuse
 	switch {
 	case old == nil:
 		return gofuse.EXDEV
-	case t.checkDir(in.Pid, dir, name) != nil:
+	case t.checkName(in.Pid, dir, name) != nil:
 		return kernel.Retry
 	}
 	e, err := t.Changing(in.Pid).Link(t.Req.Life, old.inode, dir.child(name))
@@ -108,6 +108,9 @@ func (t *FS) Rmdir(_ <-chan struct{}, in *gofuse.InHeader, name string) gofuse.S
 }
 
 func (t *FS) unlink(op string, pid uint32, dir *node, name string, isDir bool) gofuse.Status {
+	if t.checkName(pid, dir, name) != nil {
+		return kernel.Retry
+	}
 	e, err := t.Changing(pid).Unlink(t.Req.Life, dir.child(name), isDir)
 	if t.did(e, dir); e != nil && isDir {
 		t.removedDir(t.nodes.of(e.Inode().Number))
@@ -122,7 +125,7 @@ func (t *FS) Rename(_ <-chan struct{}, in *gofuse.RenameIn, oldName, newName str
 	switch {
 	case !known:
 		return gofuse.EINVAL
-	case t.checkDir(in.Pid, to, newName) != nil:
+	case t.checkName(in.Pid, to, newName) != nil, t.checkName(in.Pid, from, oldName) != nil:
 		return kernel.Retry
 	}
 	if status := t.CommitRenamed(from.child(oldName), to.child(newName), mode); status != gofuse.OK {

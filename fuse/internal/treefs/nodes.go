@@ -216,9 +216,9 @@ func (t *table) len() int {
 	return len(t.byID)
 }
 
-// refer counts a reference of the kernel to the node for an entry, whose name it caches for a time.
+// refer counts a reference of the kernel to the node for an entry, whose path it caches for a time.
 // toWrite wants one that can be opened for writing.
-func (t *table) refer(e *client.Entry, named time.Duration, toWrite bool) *node {
+func (t *table) refer(e *client.Entry, p string, named time.Duration, toWrite bool) *node {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	n := t.current[e.Inode().Number]
@@ -237,7 +237,7 @@ func (t *table) refer(e *client.Entry, named time.Duration, toWrite bool) *node 
 	}
 	defer n.mu.Unlock()
 	n.lookups++
-	n.rename(e.Path, named)
+	n.rename(p, named)
 	if toWrite {
 		n.wanted = time.Now().Add(kernel.RetryTimeout)
 	}
