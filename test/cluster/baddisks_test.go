@@ -43,6 +43,7 @@ func awaitDirectoryUp(t *testing.T, master *Process, want float64) {
 
 // The write that finds the disk hanging succeeds.
 func TestLeadersDiskHangs(t *testing.T) {
+	testmode.Long(t)
 	t.Parallel()
 	r, images := startOnMasterDisks(t, 3)
 	old, cl := r.leader(t), r.on(t, 0)

@@ -187,6 +187,7 @@ func (h *homes) plantBackup(t *testing.T, dir, fields string) {
 }
 
 func TestLinksOfUnknownOriginGoByTheirTargets(t *testing.T) {
+	testmode.Long(t)
 	t.Parallel()
 	h := startHomes(t)
 	h.plantBackup(t, "/backup/released", "")

@@ -15,6 +15,7 @@ import (
 	"millrace/gateway/local/localtest"
 	"millrace/internal/must"
 	"millrace/internal/testenv"
+	"millrace/internal/testmode"
 )
 
 // distant is a cluster of three hosts over a bucket that answers late.
@@ -122,6 +123,7 @@ func bySocket(c *localtest.Conn) readFunc {
 }
 
 func TestTinyDirectoriesAreListedTogether(t *testing.T) {
+	testmode.Long(t)
 	t.Parallel()
 	const dirs, each = 60, 4
 	d := startDistant(t)

@@ -72,7 +72,7 @@ func TestFsx(t *testing.T) {
 		}
 	}
 	t.Cleanup(func() { f.quit.Store(true) })
-	f.trouble(cmp.Or(*fsxSteps, testmode.Bulk(t, 25, 120)), rand.New(rand.NewPCG(seed, 100)))
+	f.trouble(cmp.Or(*fsxSteps, testmode.Bulk(t, 10, 120)), rand.New(rand.NewPCG(seed, 100)))
 	f.quit.Store(true)
 	if err := readers.Wait(); err != nil {
 		t.Fatal(err)

@@ -17,6 +17,7 @@ import (
 
 	"millrace/internal/must"
 	"millrace/internal/testenv"
+	"millrace/internal/testmode"
 )
 
 // objects writes what is in the bucket into a file, for the scripts.
@@ -83,6 +84,7 @@ func TestPrograms(t *testing.T) {
 		})
 	}
 	t.Run("aws", func(t *testing.T) {
+		testmode.Long(t)
 		awsCommand := func(args ...string) string { return run(t, append([]string{"-m", "awscli"}, args...)...) }
 		if out := awsCommand("s3", "ls", "s3://bucket/tree/"); !strings.Contains(out, "PRE b/") || !strings.Contains(out, " a-b\n") {
 			t.Errorf("ls: %s", out)

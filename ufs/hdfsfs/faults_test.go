@@ -217,6 +217,7 @@ func TestSpoiledBlocks(t *testing.T) {
 
 // What is asked of DataNodes is what is read, whatever the pieces.
 func TestBytesOnTheWire(t *testing.T) {
+	testmode.Long(t)
 	c := newCluster(t)
 	s := c.open(t, nil, nil)
 	const size = 5*blockSize + 1000
