@@ -106,6 +106,16 @@ linters:
           files: ["**/*.go", "!**/ufs/s3fs/**", "!**/ufs/ufstest/**", "!**/internal/testenv/**", "!**/bench/**", "!**/test/**"]
           deny:
             - {pkg: github.com/aws, desc: the AWS SDK is the business of ufs/s3fs}
+        azure-only-in-azurefs:
+          list-mode: lax
+          files: ["**/*.go", "!**/ufs/azurefs/**", "!**/internal/testenv/**"]
+          deny:
+            - {pkg: github.com/Azure, desc: the Azure SDK is the business of ufs/azurefs}
+        google-only-in-gcsfs:
+          list-mode: lax
+          files: ["**/*.go", "!**/ufs/gcsfs/**"]
+          deny:
+            - {pkg: cloud.google.com, desc: Google's credentials are the business of ufs/gcsfs}
         hdfs-only-in-hdfsfs:
           list-mode: lax
           files: ["**/*.go", "!**/ufs/hdfsfs/**", "!**/internal/testenv/**", "!**/test/**"]

@@ -9,6 +9,8 @@ import (
 	"millrace/internal/errs"
 	"millrace/internal/ufskind"
 	"millrace/ufs"
+	"millrace/ufs/azurefs"
+	"millrace/ufs/gcsfs"
 	"millrace/ufs/hdfsfs"
 	"millrace/ufs/localfs"
 	"millrace/ufs/s3fs"
@@ -17,7 +19,10 @@ import (
 // UnderStores is every kind of under-store that roles know, by the scheme of its
 // URIs.
 func UnderStores() ufs.Registry {
-	return ufs.Registry{"file": localfs.Open, "hdfs": hdfsfs.Open, ufs.NativeScheme: ufs.OpenNative, "s3": s3fs.Open}
+	return ufs.Registry{
+		"file": localfs.Open, "hdfs": hdfsfs.Open, ufs.NativeScheme: ufs.OpenNative, "s3": s3fs.Open,
+		"az": azurefs.Open, "abfs": azurefs.Open, "abfss": azurefs.Open, "gs": gcsfs.Open,
+	}
 }
 
 // GatewayEndpoint returns the name of the environment variable that points S3 clients at the

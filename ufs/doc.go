@@ -1,8 +1,8 @@
 // Package ufs owns the under-store interface: how Millrace sees the system
-// that owns the data, be it S3, HDFS or a local directory.
+// that owns the data, be it an object store, HDFS or a local directory.
 //
-// Each kind of under-store is a sub-package (ufs/s3fs, ufs/hdfsfs, ufs/localfs) and passes the
-// suite in ufs/ufstest. A Registry, built in cmd and passed on, maps URI schemes to them,
+// Each kind of under-store is a sub-package (s3fs, azurefs, gcsfs, hdfsfs, localfs) and passes the
+// suite in ufs/ufstest; object stores share ufs/internal/objstore. A Registry, built in cmd and passed on, maps URI schemes to them,
 // and internal/ufskind declares their traits and options.
 //
 // Errors are classified with internal/errs: NotFound, Permission, Stale (the version asked for

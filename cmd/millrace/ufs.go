@@ -13,6 +13,7 @@ import (
 
 	"millrace/client"
 	"millrace/internal/errs"
+	"millrace/internal/ufskind"
 	"millrace/launch"
 )
 
@@ -34,7 +35,7 @@ func newUFSAddCommand(a *app) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "add PATH URI",
 		Short: "Bind an under-store, such as s3://bucket/prefix, to a path",
-		Long: "Binds an under-store, such as s3://bucket/prefix, hdfs://namenode/dir or file:///dir, to a path.\n" +
+		Long: "Binds an under-store, such as s3://bucket/prefix, az://container, gs://bucket,\nhdfs://namenode/dir or file:///dir, to a path.\n" +
 			"With native: the cluster keeps the files itself, with up to three copies on the workers' disks.\n" + ufsOptionsHelp(),
 		Args: cobra.ExactArgs(2),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -176,7 +177,7 @@ func parsePairs(name string, list []string) (map[string]string, error) {
 			return nil, usagef("%s: want key=value", name)
 		}
 		if holdsSecret(k) {
-			return nil, usagef("%s %s: a secret is not given on the command line; name the environment variable that holds it (access_key_env, secret_key_env) or a file (credentials_file)", name, k)
+			return nil, usagef("%s %s: a secret is not given on the command line; name the environment variable that holds it (such as secret_key_env or sas_token_env) or a file (such as credentials_file)", name, k)
 		}
 		if _, twice := m[k]; twice {
 			return nil, usagef("%s %s is given twice", name, k)
@@ -191,7 +192,7 @@ func holdsSecret(key string) bool {
 	if strings.HasSuffix(key, "_env") || strings.HasSuffix(key, "_file") {
 		return false
 	}
-	for _, word := range []string{"secret", "password", "token", "access_key", "credential"} {
+	for _, word := range []string{"secret", "password", "token", "access_key", "account_key", "connection_string", "credential"} {
 		if strings.Contains(strings.ToLower(key), word) {
 			return true
 		}
@@ -212,9 +213,11 @@ func checkURI(uri string) (string, error) {
 	}
 	u, err := url.Parse(head)
 	switch {
+	case ufskind.Of(uri).Bucket && (strings.Contains(uri, "?sig=") || strings.Contains(uri, "&sig=")):
+		return "", usagef("credentials do not belong in the URI: name a signature with sas_token_env or sas_token_file")
 	case err != nil:
 		return "", usagef("the under-store's URI cannot be parsed, want one like s3://bucket/prefix, hdfs://namenode/dir, file:///dir or native:")
-	case u.User != nil:
+	case u.User != nil && (!ufskind.Of(uri).AtSign || strings.Contains(u.User.String(), ":")):
 		return "", usagef("%s: credentials do not belong in the URI", u.Redacted()+name)
 	case u.Scheme == "":
 		return "", usagef("%q is not an under-store URI, want one like s3://bucket/prefix, hdfs://namenode/dir, file:///dir or native:", uri)

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"fmt"
 	"os"
 	"regexp"
 	"slices"
@@ -18,7 +19,7 @@ import (
 // other.
 func TestUFSOptionsAreDocumented(t *testing.T) {
 	var known []string
-	for _, uri := range []string{"s3://bucket", "hdfs://namenode", ufs.NativeURI} {
+	for _, uri := range []string{"s3://bucket", "az://container", "gs://bucket", "hdfs://namenode", ufs.NativeURI} {
 		_, err := launch.UnderStores().Open(t.Context(), ufs.Config{URI: uri, Options: map[string]string{"nonsense": "1"}})
 		if err == nil {
 			t.Fatalf("%s: an unknown option was taken", uri)
@@ -42,8 +43,9 @@ func TestUFSOptionsAreDocumented(t *testing.T) {
 	}
 
 	doc, err := os.ReadFile("../../docs/ufs.md")
-	if err != nil {
-		t.Fatal(err)
+	clouds, unread := os.ReadFile("../../docs/clouds.md")
+	if doc = append(doc, clouds...); err != nil || unread != nil {
+		t.Fatal(err, unread)
 	}
 	var documented []string
 	for _, m := range regexp.MustCompile("(?m)^\\| `([a-z0-9_]+)=").FindAllSubmatch(doc, -1) {
@@ -57,7 +59,7 @@ func TestUFSOptionsAreDocumented(t *testing.T) {
 
 func TestEveryAdapterIsDeclared(t *testing.T) {
 	for scheme := range launch.UnderStores() {
-		if !slices.ContainsFunc(ufskind.All(), func(k ufskind.Kind) bool { return k.Scheme == scheme }) {
+		if !slices.ContainsFunc(ufskind.All(), func(k ufskind.Kind) bool { return k.Scheme == scheme || slices.Contains(k.Aliases, scheme) }) {
 			t.Errorf("internal/ufskind lacks %s", scheme)
 		}
 	}
@@ -69,12 +71,18 @@ func TestPythonKnowsTheKinds(t *testing.T) {
 		text += name + " = {\n    \"" + strings.Join(members, "\",\n    \"") + "\",\n}\n"
 	}
 	with := func(role ufskind.Role) []string {
-		return ufskind.Keys(slices.DeleteFunc(ufskind.AllOptions(), func(o ufskind.Option) bool { return o.Roles&role == 0 }))
+		return slices.Compact(slices.Sorted(slices.Values(ufskind.Keys(slices.DeleteFunc(ufskind.AllOptions(), func(o ufskind.Option) bool { return o.Roles&role == 0 })))))
 	}
 	var objectStores []string
+	variables := "# What the variables that locate a kind, and those that sign in there, begin with.\nVARIABLES = {\n"
 	for _, k := range ufskind.All() {
-		if !k.FileSystem {
-			objectStores = append(objectStores, k.Scheme)
+		for _, scheme := range append([]string{k.Scheme}, k.Aliases...) {
+			if !k.FileSystem {
+				objectStores = append(objectStores, scheme)
+			}
+			if k.LocatedBy != "" {
+				variables += fmt.Sprintf("    %q: (\n        %q,\n        %q,\n    ),\n", scheme, k.LocatedBy, k.AuthorizedBy)
+			}
 		}
 	}
 	set("OBJECT_STORES", objectStores)
@@ -82,5 +90,5 @@ func TestPythonKnowsTheKinds(t *testing.T) {
 	set("IDENTIFYING", with(ufskind.Identifies))
 	set("WRITING", with(ufskind.Writes))
 	set("PATHS", with(ufskind.HostPath))
-	golden(t, "../../sdk/python/src/millrace/_kinds.py", []byte(text))
+	golden(t, "../../sdk/python/src/millrace/_kinds.py", []byte(text+variables+"}\n"))
 }

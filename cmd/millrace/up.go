@@ -63,8 +63,8 @@ func newUpCommand(a *app) *cobra.Command {
 		Short: "Run a cluster on this host, with an under-store bound at /",
 		Long: `Runs a whole cluster in the foreground: a master, a worker, a gateway for Python and S3
 clients, and a FUSE mount if MOUNTPOINT is given. The under-store URI (s3://bucket/prefix,
-hdfs://namenode/dir or file:///dir) is bound at /. With native: the cluster keeps the files
-itself, in its data directory.
+az://container, gs://bucket, hdfs://namenode/dir or file:///dir) is bound at /. With native: the
+cluster keeps the files itself, in its data directory.
 
 When reads work, it prints one line to standard output, with - if there is no mount point:
 

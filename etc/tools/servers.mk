@@ -14,3 +14,15 @@ $(TOOLS)/rclone/installed: CONDA_PACKAGES := rclone=1.73.3
 $(TOOLS)/aws/installed: CONDA_PACKAGES := awscli=2.36.47
 $(foreach name,minio weed rclone aws,$(TOOLS)/$(name)/installed): etc/tools/servers.mk
 	$(conda-install)
+
+# The emulators of Azure and Google Cloud Storage.
+tools test-go: $(TOOLS)/fake-gcs-server $(if $(HAVE_NODE),$(TOOLS)/azurite/installed)
+
+$(TOOLS)/fake-gcs-server: etc/tools/fake-gcs-server/go.mod etc/tools/fake-gcs-server/go.sum
+	$(call tool,fake-gcs-server)
+	@touch $@
+
+$(TOOLS)/azurite/installed: etc/tools/azurite/package-lock.json
+	mkdir -p $(@D) && cp $(<D)/package*.json $(@D)
+	cd $(@D) && npm ci --ignore-scripts --no-audit --no-fund
+	@touch $@

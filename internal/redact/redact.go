@@ -29,13 +29,13 @@ const (
 )
 
 var (
-	secretName = regexp.MustCompile(`(?i)secret|token(?:_|$)|passw|credential|_key$|_key_id$|_headers$`)
+	secretName = regexp.MustCompile(`(?i)secret|token(?:_|$)|passw|credential|_key$|_key_id$|_headers$|connection_string`)
 	placeName  = regexp.MustCompile(`(?i)_(file|dir|directory|path|uri|env)$`)
 
 	wholeSecret = regexp.MustCompile(`millrace_[0-9a-f]{64}|\b(?:AKIA|ASIA)[0-9A-Z]{16}\b|` +
 		`-----BEGIN [A-Z ]*PRIVATE KEY-----[^"]*?-----END [A-Z ]*PRIVATE KEY-----`)
 	urlUser     = regexp.MustCompile(`://[^\s"\\/]+@`)
-	namedSecret = regexp.MustCompile(`(?i)((?:secret|password|passwd|token|signature|credential|(?:secret|access|api)[_-]?key(?:_?id)?)` +
+	namedSecret = regexp.MustCompile(`(?i)((?:secret|password|passwd|token|signature|\bsig|credential|(?:secret|access|account|api)[_-]?key(?:_?id)?)` +
 		`(?:=(?:\\?"\b)?| = "?|\\?": ?\\?")|\bBearer |Authorization: Basic )[^\s"\\&]+`)
 )
 

@@ -24,6 +24,7 @@ func TestClean(t *testing.T) {
 		"key AKIA" + strings.Repeat("A", 16):                        "key #",
 		"https://ann:p@ss@host/a@b":                                 "https://#@host/a@b",
 		"?X-Amz-Signature=0af&X-Amz-Security-Token=x%2F&a=b":        "?X-Amz-Signature=#&X-Amz-Security-Token=#&a=b",
+		"?sv=1&sig=a%2B&sp=r AccountKey=a2V5":                       "?sv=1&sig=#&sp=r AccountKey=#",
 		`{"password": "x", "e": "token=\"y\""}`:                     `{"password": "#", "e": "token=\"#\""}`,
 		"Authorization: Bearer x.y":                                 "Authorization: Bearer #",
 		"-----BEGIN PRIVATE KEY-----\nx\n-----END PRIVATE KEY-----": "#",

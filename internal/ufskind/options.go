@@ -60,6 +60,15 @@ func GenericOptions() []Option {
 	}
 }
 
+// bucketOptions returns those of all object stores.
+func bucketOptions() []Option {
+	return []Option{
+		{"connections", Tunes, "NUMBER", "idle connections to keep open (512)"},
+		{"index", Tunes, "on|off", "whether to show the links, modes and times that write-back has stored (on, if the bucket has them when it is bound)"},
+		{"attributes", Writes, "ignore|strict", "whether chmod, chown and utimes do nothing or are refused (ignore)"},
+	}
+}
+
 // WriteBackOptions returns the generic options that count only with write=back.
 func WriteBackOptions() []Option {
 	return []Option{

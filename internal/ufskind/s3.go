@@ -4,12 +4,12 @@ package ufskind
 func S3() Kind {
 	return Kind{
 		Scheme: "s3", Heading: "S3 options", Options: s3Options,
-		S3API: true, StrongTags: true, MD5Tags: true, MaxKey: 1024, UTF8: true,
+		Bucket: true, S3API: true, StrongTags: true, MD5Tags: true, MaxKey: 1024, UTF8: true,
 	}
 }
 
 func s3Options() []Option {
-	return []Option{
+	return append([]Option{
 		{"endpoint", Locates, "URL", "S3 server, as http(s)://HOST[:PORT] (AWS_ENDPOINT_URL, else AWS)"},
 		{"region", Tunes, "NAME", "AWS region (from the AWS environment, else us-east-1)"},
 		{"path_style", Tunes, "BOOL", "use path-style instead of virtual-hosted addressing (depends on the endpoint)"},
@@ -22,14 +22,11 @@ func s3Options() []Option {
 		{"requester_pays", Tunes, "BOOL", "for Requester Pays buckets"},
 		{"sse_c_key_file", Identifies | HostPath, "FILE", "file with the SSE-C key"},
 		{"sse_c_key_env", Identifies, "NAME", "environment variable that holds the SSE-C key, in base64"},
-		{"connections", Tunes, "NUMBER", "idle connections to keep open (512)"},
-		{"index", Tunes, "on|off", "whether to show the links, modes and times that write-back has stored (on, if the bucket has them when it is bound)"},
-		{"attributes", Writes, "ignore|strict", "whether chmod, chown and utimes do nothing or are refused (ignore)"},
 		{"abort_uploads_after", Writes, "DURATION", "abort any program's incomplete multipart uploads at this age; 0: never (only Millrace's, after 7 days)"},
 		{"sse", Writes, "AES256|aws:kms|aws:kms:dsse", "server-side encryption of written objects (that of the replaced object, else the bucket's)"},
 		{"sse_kms_key", Writes, "ID", "KMS key for server-side encryption"},
 		{"storage_class", Writes, "NAME", "storage class of written objects (the server's default)"},
 		{"acl", Writes, "NAME", "canned ACL of written objects"},
 		{"tags", Writes, "KEY=VALUE&...", "tags of written objects, URL-encoded"},
-	}
+	}, bucketOptions()...)
 }

@@ -3,69 +3,45 @@ package s3fs
 import (
 	"context"
 	"net/http"
-	"strings"
 	"time"
 
 	"millrace/internal/errs"
-	"millrace/ufs"
-)
-
-// support is what a server does with a condition.
-type support uint8
-
-const (
-	ignored support = iota // or not known: it is sent, and a HEAD checks it too
-	honored                // it is sent
-	refused                // a HEAD checks it
+	"millrace/ufs/internal/objstore"
 )
 
 // sourcePrefix begins the conditions on the source of a copy.
 const sourcePrefix = copySourceHeader + "-"
 
-// condition returns the header that asks for the version tag, if it can be sent.
-func (s support) condition(prefix, tag string) http.Header {
+// headerOf returns the header of a condition, whose name begins with prefix.
+func headerOf(prefix string, c objstore.Condition) http.Header {
 	switch {
-	case s == refused || strings.HasPrefix(tag, tagTime):
-		return nil
-	case tag == ufs.Absent:
+	case c.Absent:
 		return http.Header{prefix + "If-None-Match": {"*"}}
+	case c.Tag != "":
+		return http.Header{prefix + "If-Match": {`"` + c.Tag + `"`}}
 	default:
-		return http.Header{prefix + "If-Match": {`"` + tag + `"`}}
+		return nil
 	}
 }
 
-// abilities are what a server does with one kind of request. The zero value trusts it
-// with nothing.
+// abilities are what a server does with one kind of request.
 type abilities struct {
-	absent   support // If-None-Match
-	match    support // If-Match
-	source   support // If-Match on the source of a copy
+	objstore.Abilities
+
 	checksum checksum
 	vendor   vendor
-
-	revives    bool // If-Match holds for an object that does not exist
-	noPartCopy bool // there is no UploadPartCopy
-	marks      bool // an upload may have a part that its object does not; see sweep.go
-	encrypts   bool // an object is encrypted although its writer did not ask for it
+	marks    bool // an upload may have a part that its object does not; see sweep.go
+	encrypts bool // an object is encrypted although its writer did not ask for it
 }
 
-// on returns what the server does with the condition that the object is the version tag.
-func (a abilities) on(tag string) support {
-	switch {
-	case tag == ufs.Absent:
-		return a.absent
-	case a.revives:
-		return ignored
-	default:
-		return a.match
+// Abilities implements objstore.Bucket.
+func (b *bucket) Abilities(ctx context.Context, r objstore.Request) (objstore.Abilities, error) {
+	can, err := b.probes[r].get(ctx)
+	if can.Names = can.vendor; r == objstore.Puts && err == nil {
+		b.checksum.Store(uint32(can.checksum))
 	}
+	return can.Abilities, err
 }
-
-func (a abilities) guards() bool       { return a.absent == honored && a.match == honored }
-func (a abilities) guardsCopies() bool { return a.guards() && a.source == honored }
-
-// guardsPartCopies needs no condition on the source, which is compared before the completion.
-func (a abilities) guardsPartCopies() bool { return a.guards() && !a.noPartCopy }
 
 // probePause is how long a probe that the server refused is not repeated.
 const probePause = time.Minute

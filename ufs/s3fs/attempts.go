@@ -3,73 +3,54 @@ package s3fs
 import (
 	"context"
 	"errors"
-	"fmt"
-	"net"
 	"net/http"
+	"time"
 
 	awshttp "github.com/aws/aws-sdk-go-v2/aws/transport/http"
 	"github.com/aws/smithy-go"
 
 	"millrace/internal/errs"
-	"millrace/internal/wait"
 	"millrace/ufs"
-	"millrace/ufs/internal/backend"
+	"millrace/ufs/internal/objhttp"
+	"millrace/ufs/internal/objstore"
 )
 
-// repeat makes attempts of a request that changes the bucket, and classifies the error
-// of the last one. The SDK's retries would not do: a failed attempt may have had its
-// effect, and its repetition then fails the condition. From the first such attempt on,
-// took is asked whether the effect is there, unless it is nil.
-func (s *Store) repeat(ctx context.Context, attempt func() error, took func() (bool, error)) error {
-	failed, unanswered := false, false
-	for n := 1; ; n++ {
-		raw := attempt()
-		if raw == nil {
-			return nil
-		}
-		err := s.failChange(ctx, raw)
-		again := isTransient(raw, err)
-		if again {
-			failed, unanswered = true, unanswered || !turnedDown(raw)
-		}
-		last := !again || n == maxAttempts
-		if took != nil && failed && (last || !throttled(raw)) {
-			done, unknown := took()
-			switch {
-			case done:
-				return nil
-			case !unanswered:
-			case unknown != nil:
-				return backend.Unconfirmed(unknown)
-			case isConflict(err):
-				return ufs.ErrOvertaken
-			case last:
-				return backend.Unconfirmed(err)
-			}
-		}
-		if last {
-			return err
-		}
-		pause, err := s.pause(n, raw)
-		if err != nil {
-			return err
-		}
-		if err := wait.For(ctx, pause); err != nil {
-			return err
-		}
-	}
+// repeat is objstore.Config.Repeat for attempts that return errors of the SDK.
+func (b *bucket) repeat(ctx context.Context, attempt func() error, took func() (bool, error)) error {
+	return b.Repeat(ctx, func() error { return b.failure(ctx, attempt()) }, took)
 }
 
-// isConflict reports whether an object is not the version that a request was meant for.
-func isConflict(err error) bool { return errors.Is(err, errs.Stale) || errors.Is(err, errs.NotFound) }
-
-// turnedDown reports whether the server has said that it did nothing, or was not reached.
-func turnedDown(raw error) bool {
-	if op, ok := errors.AsType[*net.OpError](raw); ok && op.Op == "dial" {
-		return true
+// failure classifies the error of one attempt, if there is one.
+func (b *bucket) failure(ctx context.Context, raw error) error {
+	if raw == nil || raw == objstore.ErrNoResult { //nolint:errorlint // as Repeat has it
+		return raw
 	}
+	err := b.failChange(ctx, raw)
+	if !isTransient(raw, err) {
+		return err
+	}
+	return failureOf(raw, err)
+}
+
+func failureOf(raw, err error) *objstore.Failure {
 	status, _ := statusOf(raw)
-	return status/100 == 4 || throttled(raw)
+	f := &objstore.Failure{Err: err, Throttled: throttled(raw)}
+	f.TurnedDown = objhttp.NotReached(raw) || status/100 == 4 || f.Throttled
+	if response, ok := errors.AsType[*awshttp.ResponseError](raw); ok && response.Response != nil && response.Response.Response != nil {
+		f.RetryAfter = objhttp.RetryAfter(response.Response.Header, time.Now())
+	}
+	return f
+}
+
+// statusOf returns the HTTP status and S3's code of an error of the SDK, if it has them.
+func statusOf(err error) (status int, code string) {
+	if response, ok := errors.AsType[*awshttp.ResponseError](err); ok {
+		status = response.HTTPStatusCode()
+	}
+	if api, ok := errors.AsType[smithy.APIError](err); ok {
+		code = api.ErrorCode()
+	}
+	return status, code
 }
 
 // isTransient reports whether another attempt may go better than the one that failed with
@@ -85,26 +66,9 @@ func isTransient(raw, err error) bool {
 	return kind == errs.Unavailable || kind == errs.Throttled
 }
 
-// statusOf returns the HTTP status and S3's code of an error of the SDK, if it has them.
-func statusOf(err error) (status int, code string) {
-	if response, ok := errors.AsType[*awshttp.ResponseError](err); ok {
-		status = response.HTTPStatusCode()
-	}
-	if api, ok := errors.AsType[smithy.APIError](err); ok {
-		code = api.ErrorCode()
-	}
-	return status, code
-}
-
-// failChange is fail for requests that change the bucket. Its error names neither
-// operation nor path, which the methods of ufs.Writer add.
-func (s *Store) failChange(ctx context.Context, raw error) error {
-	err := s.fail(ctx, "", "-", raw) // any path but the root
-	e, ok := errors.AsType[*errs.Error](err)
-	if !ok {
-		return err
-	}
-	e.Path = ""
+// failChange is fail for requests that change the bucket.
+func (b *bucket) failChange(ctx context.Context, raw error) error {
+	e := b.fail(ctx, raw)
 	if ctx.Err() != nil {
 		return e
 	}
@@ -113,13 +77,9 @@ func (s *Store) failChange(ctx context.Context, raw error) error {
 		e.Kind, e.Hint = kind, hint
 	}
 	if code == "NoSuchUpload" || code == "InvalidPart" {
-		return uploadLost(e.Err)
+		return objstore.UploadLost(e.Err)
 	}
 	return e
-}
-
-func uploadLost(cause error) error {
-	return errs.E(errs.Unavailable, "", "", fmt.Errorf("%w: %w", ufs.ErrUploadLost, cause))
 }
 
 // classifyChange returns what an answer means to a writer, and a hint. It is

@@ -28,6 +28,8 @@ import (
 	"millrace/internal/errs"
 	"millrace/internal/testenv"
 	"millrace/ufs"
+	"millrace/ufs/internal/objhttp"
+	"millrace/ufs/internal/objstore"
 )
 
 // attempt does one of each call and returns their errors.
@@ -151,14 +153,14 @@ func TestRetryAfter(t *testing.T) {
 		from, to time.Duration
 	}{
 		{http.StatusServiceUnavailable, "SlowDown", "7", 7 * time.Second, 7 * time.Second},
-		{http.StatusTooManyRequests, "", "3", 3 * time.Second, maxBackoff},
-		{http.StatusTooManyRequests, "", "100000000000", maxRetryAfter, maxRetryAfter},
-		{http.StatusTooManyRequests, "", "86400", maxRetryAfter, maxRetryAfter},
-		{http.StatusServiceUnavailable, "SlowDown", time.Now().Add(time.Hour).UTC().Format(http.TimeFormat), maxRetryAfter, maxRetryAfter},
-		{http.StatusServiceUnavailable, "SlowDown", time.Now().Add(-time.Hour).UTC().Format(http.TimeFormat), throttleWait / 2, maxBackoff},
-		{http.StatusServiceUnavailable, "SlowDown", "-5", throttleWait / 2, maxBackoff},
-		{http.StatusServiceUnavailable, "SlowDown", "soon", throttleWait / 2, maxBackoff},
-		{http.StatusServiceUnavailable, "SlowDown", "", throttleWait / 2, maxBackoff},
+		{http.StatusTooManyRequests, "", "3", 3 * time.Second, objstore.MaxBackoff},
+		{http.StatusTooManyRequests, "", "100000000000", objstore.MaxRetryAfter, objstore.MaxRetryAfter},
+		{http.StatusTooManyRequests, "", "86400", objstore.MaxRetryAfter, objstore.MaxRetryAfter},
+		{http.StatusServiceUnavailable, "SlowDown", time.Now().Add(time.Hour).UTC().Format(http.TimeFormat), objstore.MaxRetryAfter, objstore.MaxRetryAfter},
+		{http.StatusServiceUnavailable, "SlowDown", time.Now().Add(-time.Hour).UTC().Format(http.TimeFormat), objstore.ThrottleWait / 2, objstore.MaxBackoff},
+		{http.StatusServiceUnavailable, "SlowDown", "-5", objstore.ThrottleWait / 2, objstore.MaxBackoff},
+		{http.StatusServiceUnavailable, "SlowDown", "soon", objstore.ThrottleWait / 2, objstore.MaxBackoff},
+		{http.StatusServiceUnavailable, "SlowDown", "", objstore.ThrottleWait / 2, objstore.MaxBackoff},
 		{http.StatusInternalServerError, "InternalError", "2", 2 * time.Second, 2 * time.Second},
 	} {
 		s := fakeStore(t, nil, func(w http.ResponseWriter, _ *http.Request) {
@@ -166,7 +168,7 @@ func TestRetryAfter(t *testing.T) {
 			answerError(w, tc.status, tc.code, "slow down")
 		})
 		var waits []time.Duration
-		s.pause = func(attempt int, err error) (time.Duration, error) {
+		s.bucket.Pause = func(attempt int, err error) (time.Duration, error) {
 			d, err := backoff(attempt, err)
 			waits = append(waits, d)
 			return 0, err
@@ -174,7 +176,7 @@ func TestRetryAfter(t *testing.T) {
 		if _, err := readAll(t, s, ufs.Object{Path: "k", Tag: "t", Length: 1}, block.Extent{Length: 1}); err == nil {
 			t.Error("no error")
 		}
-		if len(waits) != maxAttempts-1 {
+		if len(waits) != objstore.MaxAttempts-1 {
 			t.Errorf("Retry-After %q: %d waits", tc.header, len(waits))
 		}
 		for _, d := range waits {
@@ -254,7 +256,7 @@ func TestTLS(t *testing.T) {
 			endpoint := tc.scheme + "://localhost:" + port
 			var c counts
 			s := openStore(t, ufs.Config{URI: "s3://bucket", Options: setKeys(t, endpoint), Observer: &c})
-			s.pause = func(_ int, err error) (time.Duration, error) {
+			s.bucket.Pause = func(_ int, err error) (time.Duration, error) {
 				if tc.scheme == "https" { // the other may reset the connection
 					t.Errorf("another attempt after %v", err)
 				}
@@ -297,12 +299,12 @@ func TestBlackHole(t *testing.T) {
 	address := testenv.BlackHole(t)
 	for _, scheme := range []string{"http", "https"} {
 		s := openStore(t, ufs.Config{URI: "s3://bucket", Options: setKeys(t, scheme+"://"+address)})
-		if s.transport.ResponseHeaderTimeout != headerTimeout || s.transport.TLSHandshakeTimeout != tlsTimeout {
+		if s.bucket.transport.ResponseHeaderTimeout != objhttp.HeaderTimeout || s.bucket.transport.TLSHandshakeTimeout != objhttp.TLSTimeout {
 			t.Error("the transport has other bounds than those of this package")
 		}
-		s.transport.ResponseHeaderTimeout = 50 * time.Millisecond
-		s.transport.TLSHandshakeTimeout = 50 * time.Millisecond
-		s.pause = func(_ int, err error) (time.Duration, error) {
+		s.bucket.transport.ResponseHeaderTimeout = 50 * time.Millisecond
+		s.bucket.transport.TLSHandshakeTimeout = 50 * time.Millisecond
+		s.bucket.Pause = func(_ int, err error) (time.Duration, error) {
 			t.Errorf("another attempt after %v", err)
 			return 0, nil
 		}
@@ -327,7 +329,7 @@ func TestListStalls(t *testing.T) {
 		w.(http.Flusher).Flush()
 		<-r.Context().Done()
 	})
-	s.guard.limit = 20 * time.Millisecond
+	s.bucket.guard.Limit = 20 * time.Millisecond
 	for _, code := range []int{http.StatusOK, http.StatusForbidden} {
 		status.Store(int64(code))
 		_, err := collect(t, s, "d", ufs.ListOptions{})
@@ -335,7 +337,7 @@ func TestListStalls(t *testing.T) {
 			t.Errorf("%d: %v", code, err)
 			continue
 		}
-		checkMessage(t, err, "s3://bucket/d", s.endpoint, "does not answer")
+		checkMessage(t, err, "s3://bucket/d", s.bucket.Endpoint, "does not answer")
 	}
 }
 
@@ -356,7 +358,7 @@ func TestListIsCanceled(t *testing.T) {
 func TestConnectionsAreProbed(t *testing.T) {
 	ln := testenv.BlackHole(t)
 	s := openStore(t, ufs.Config{URI: "s3://bucket", Options: setKeys(t, "http://"+ln)})
-	conn, err := s.transport.DialContext(t.Context(), "tcp", ln)
+	conn, err := s.bucket.transport.DialContext(t.Context(), "tcp", ln)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -373,7 +375,7 @@ func TestConnectionsAreProbed(t *testing.T) {
 	}
 	gone := time.Duration(get(unix.TCP_KEEPIDLE)+get(unix.TCP_KEEPCNT)*get(unix.TCP_KEEPINTVL)) * time.Second
 	unheard := time.Duration(get(unix.TCP_USER_TIMEOUT)) * time.Millisecond
-	if gone != deadPeerTimeout || unheard != deadPeerTimeout {
-		t.Errorf("a connection without another end lasts %v, one that does not take what is sent %v, want %v", gone, unheard, deadPeerTimeout)
+	if gone != objhttp.DeadPeerTimeout || unheard != objhttp.DeadPeerTimeout {
+		t.Errorf("a connection without another end lasts %v, one that does not take what is sent %v, want %v", gone, unheard, objhttp.DeadPeerTimeout)
 	}
 }

@@ -22,11 +22,11 @@ func BenchmarkRead(b *testing.B) {
 	}
 	defer s.Close()
 	buf := make([]byte, 1<<20)
-	getter := s.getter
+	getter := s.bucket.getter
 	for _, n := range []int64{4 << 10, 256 << 10, size, -(4 << 10)} {
 		name := fmt.Sprintf("%dKiB", n>>10)
-		if s.getter = getter; n < 0 {
-			n, s.getter, name = -n, nil, "4KiB by the SDK alone"
+		if s.bucket.getter = getter; n < 0 {
+			n, s.bucket.getter, name = -n, nil, "4KiB by the SDK alone"
 		}
 		b.Run(name, func(b *testing.B) {
 			b.SetBytes(n)

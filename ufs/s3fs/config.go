@@ -15,6 +15,8 @@ import (
 	"millrace/internal/ufskind"
 	"millrace/ufs"
 	"millrace/ufs/internal/backend"
+	"millrace/ufs/internal/objhttp"
+	"millrace/ufs/internal/objstore"
 )
 
 // The option keys of an S3 under-store mount, which ufskind.S3 describes.
@@ -44,12 +46,8 @@ const (
 )
 
 const (
-	scheme             = "s3://"
-	defaultConnections = 512
-	maxConnections     = 1 << 16
-	defaultRegion      = "us-east-1"
-	// Our own uploads may be idle for long: that of a log, or of a file that is kept for recovery.
-	defaultAbortAfter = 7 * 24 * time.Hour
+	scheme        = "s3://"
+	defaultRegion = "us-east-1"
 )
 
 // settings are the parsed URI and options.
@@ -74,7 +72,7 @@ type settings struct {
 }
 
 func parse(cfg ufs.Config) (settings, error) {
-	s := settings{connections: defaultConnections, abortAfter: defaultAbortAfter}
+	s := settings{connections: objhttp.DefaultConnections, abortAfter: objstore.DefaultAbortAfter}
 	bad := func(format string, args ...any) error {
 		return errs.E(errs.Invalid, "open under-store", cfg.URI, fmt.Errorf(format, args...))
 	}
@@ -106,7 +104,7 @@ func (s *settings) setOptions(options map[string]string) error {
 	s.credentialsFile = options[optCredentialsFile]
 	s.accessKeyEnv, s.secretKeyEnv, s.sessionTokenEnv = options[optAccessKeyEnv], options[optSecretKeyEnv], options[optSessionTokenEnv]
 	if v := options[optEndpoint]; v != "" {
-		if err := checkEndpoint(v); err != nil {
+		if err := objhttp.CheckEndpoint(v); err != nil {
 			return fmt.Errorf("option %s: %w", optEndpoint, err)
 		}
 		s.endpoint = v
@@ -118,7 +116,7 @@ func (s *settings) setOptions(options map[string]string) error {
 		backend.BoolOption(options, optPathStyle, s.pathStyle),
 		backend.BoolOption(options, optAnonymous, &s.anonymous),
 		backend.BoolOption(options, optRequesterPays, &s.requesterPays),
-		backend.CountOption(options, optConnections, maxConnections, &s.connections))
+		backend.CountOption(options, optConnections, objhttp.MaxConnections, &s.connections))
 	if err != nil {
 		return err
 	}
@@ -133,12 +131,6 @@ func (s *settings) setOptions(options map[string]string) error {
 }
 
 func (s *settings) setWriteOptions(options map[string]string) (err error) {
-	if v := options[ufs.OptionAttributes]; v != "" && v != ufs.AttributesIgnore && v != ufs.AttributesStrict {
-		return fmt.Errorf("option %s: want %s or %s, not %q", ufs.OptionAttributes, ufs.AttributesIgnore, ufs.AttributesStrict, v)
-	}
-	if v := options[ufs.OptionIndex]; v != "" && v != ufs.IndexOn && v != ufs.IndexOff {
-		return fmt.Errorf("option %s: want %s or %s, not %q", ufs.OptionIndex, ufs.IndexOn, ufs.IndexOff, v)
-	}
 	if v := options[optAbortAfter]; v != "" {
 		age, err := time.ParseDuration(v)
 		if err != nil || age < 0 {
@@ -168,21 +160,6 @@ func (s *settings) checkCredentialOptions() error {
 			return fmt.Errorf("option %s: %w", optCredentialsFile, err)
 		}
 		return f.Close()
-	}
-	return nil
-}
-
-// checkEndpoint does not repeat an endpoint with a user part, which may hold a
-// password.
-func checkEndpoint(endpoint string) error {
-	u, err := url.Parse(endpoint)
-	switch {
-	case err != nil:
-		return errors.New("want http(s)://HOST[:PORT]")
-	case u.User != nil:
-		return errors.New("a user or password does not belong in the endpoint")
-	case (u.Scheme != "http" && u.Scheme != "https") || u.Host == "" || u.RawQuery != "" || u.Fragment != "":
-		return fmt.Errorf("want http(s)://HOST[:PORT], not %q", endpoint)
 	}
 	return nil
 }

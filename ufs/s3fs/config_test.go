@@ -113,7 +113,7 @@ func TestOpenValid(t *testing.T) {
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			s := openStore(t, ufs.Config{URI: "s3://bucket/a b/%41/", Options: tc.options})
-			o := s.client.Options()
+			o := s.bucket.client.Options()
 			v, err := o.Credentials.Retrieve(t.Context())
 			if err != nil || v.AccessKeyID != tc.key {
 				t.Errorf("the access key is %q, %v; want %q", v.AccessKeyID, err, tc.key)
@@ -121,8 +121,8 @@ func TestOpenValid(t *testing.T) {
 			if o.UsePathStyle != tc.path || o.Region != "eu-west-9" {
 				t.Errorf("path style %v, region %q", o.UsePathStyle, o.Region)
 			}
-			if s.prefix != "a b/%41/" || s.uri != "s3://bucket/a b/%41" {
-				t.Errorf("prefix %q, URI %q", s.prefix, s.uri)
+			if s.bucket.Prefix != "a b/%41/" || s.bucket.URI != "s3://bucket/a b/%41" {
+				t.Errorf("prefix %q, URI %q", s.bucket.Prefix, s.bucket.URI)
 			}
 		})
 	}
@@ -304,7 +304,7 @@ func TestWhereTheBucketStands(t *testing.T) {
 			}
 			t.Run(from+" "+endpoint, func(t *testing.T) {
 				s := openStore(t, ufs.Config{URI: "s3://bucket", Options: set(t)})
-				if got := s.getter.base.String(); got != want {
+				if got := s.bucket.getter.base.String(); got != want {
 					t.Errorf("the bucket is at %s, want %s", got, want)
 				}
 			})

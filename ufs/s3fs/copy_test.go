@@ -9,6 +9,7 @@ import (
 	"millrace/internal/errs"
 	"millrace/internal/testenv"
 	"millrace/ufs"
+	"millrace/ufs/internal/objstore"
 	"millrace/ufs/ufstest"
 )
 
@@ -27,9 +28,9 @@ func TestServerCopiesWhatCannotBeRead(t *testing.T) {
 
 func TestRenameOfAnOutdatedSource(t *testing.T) {
 	p := newProxied(t, testenv.StartS3(t), nil)
-	data := ufstest.Text(1, 2*maxCopyByPut)
+	data := ufstest.Text(1, 2*objstore.MaxCopyByPut)
 	from := p.plant(t, "from", data)
-	for _, size := range []int64{0, 1, maxCopyByPut + 1} {
+	for _, size := range []int64{0, 1, objstore.MaxCopyByPut + 1} {
 		shorter := from
 		shorter.Size = size
 		if _, err := p.Rename(t.Context(), shorter, ufstest.NewDraft("to"), ufs.Absent); !errors.Is(err, errs.Stale) {

@@ -5,10 +5,7 @@ import (
 	"crypto/md5" //nolint:gosec // the protocol wants an MD5 of the key, to see that it came whole
 	"encoding/base64"
 	"fmt"
-	"net"
-	"net/url"
 	"os"
-	"strings"
 	"sync"
 	"time"
 )
@@ -97,18 +94,4 @@ func (s *settings) loadCustomerKey() (*customerKey, error) {
 	}
 	sum := md5.Sum(raw) //nolint:gosec // see the import
 	return &customerKey{key: base64.StdEncoding.EncodeToString(raw), md5: base64.StdEncoding.EncodeToString(sum[:])}, nil
-}
-
-// keepsSecrets reports whether the connection to an endpoint is safe from eavesdropping; "" is
-// AWS itself.
-func keepsSecrets(endpoint string) bool {
-	if endpoint == "" || strings.HasPrefix(endpoint, "https://") {
-		return true
-	}
-	u, err := url.Parse(endpoint)
-	if err != nil {
-		return false
-	}
-	ip := net.ParseIP(u.Hostname())
-	return u.Hostname() == "localhost" || (ip != nil && ip.IsLoopback())
 }

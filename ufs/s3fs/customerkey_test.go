@@ -117,7 +117,7 @@ func TestCustomerKey(t *testing.T) {
 				}
 			}
 		}
-		for _, text := range []string{fmt.Sprint(s.customerKey), fmt.Sprintf("%+v %#v", s.customerKey, s.customerKey)} {
+		for _, text := range []string{fmt.Sprint(s.bucket.customerKey), fmt.Sprintf("%+v %#v", s.bucket.customerKey, s.bucket.customerKey)} {
 			if strings.Contains(text, encoded) {
 				t.Errorf("the key shows itself: %s", text)
 			}
@@ -203,7 +203,7 @@ func TestCustomerKeyIsReplaced(t *testing.T) {
 	s := openStore(t, ufs.Config{URI: "s3://bucket", Options: options})
 	other := strings.ToLower(testCustomerKey)
 	later := time.Duration(0)
-	s.customerKey.now = func() time.Time { return time.Now().Add(later) }
+	s.bucket.customerKey.now = func() time.Time { return time.Now().Add(later) }
 	for _, step := range []struct{ text, want string }{{testCustomerKey, testCustomerKey}, {"half", testCustomerKey}, {other, other}} {
 		write(t, file, step.text)
 		later += keysAge

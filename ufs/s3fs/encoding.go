@@ -1,7 +1,6 @@
 package s3fs
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -16,6 +15,7 @@ import (
 	"millrace/block"
 	"millrace/internal/errs"
 	"millrace/ufs"
+	"millrace/ufs/internal/objstore"
 )
 
 // Objects are requested with Accept-Encoding: identity. Some front ends, such as Google's, then
@@ -46,54 +46,18 @@ func encodingOf(ctx context.Context) string {
 	return asItIs
 }
 
-// maxUnsaid is how long an answer may be that does not say its length.
-const maxUnsaid = 64 << 20
-
-// checkLength buffers a body without a Content-Length, such as one that is decompressed on the
-// way, and checks that it has length bytes. What is returned gets cached, so it must be known
-// to be complete first.
-func checkLength(a answer, body io.ReadCloser, length int64) (io.ReadCloser, error) {
-	if a.length >= 0 {
-		return body, nil
-	}
-	if length > maxUnsaid {
-		return body, errs.E(errs.Unsupported, "", "", errors.New("the server does not say how much it sends"))
-	}
-	data, err := io.ReadAll(io.LimitReader(body, length+1))
-	switch n := int64(len(data)); {
-	case err != nil:
-		return body, errs.E(errs.Unavailable, "", "", fmt.Errorf("%d bytes are missing: %w", length-n, err))
-	case n != length:
-		return body, &lengthError{got: n, want: length}
-	}
-	return struct {
-		io.Reader
-		io.Closer
-	}{bytes.NewReader(data), body}, nil
-}
-
-// lengthError is that of an answer with another number of bytes than was asked for.
-type lengthError struct{ got, want int64 }
-
-func (e *lengthError) Error() string {
-	if e.got > e.want {
-		return fmt.Sprintf("there are more than the %d bytes that were asked for", e.want)
-	}
-	return fmt.Sprintf("there are %d bytes, not %d", e.got, e.want)
-}
-
 // altered reports whether an answer is about the very version that was asked for,
 // and err says that it has other bytes: somebody on the way changed them.
-func (a answer) altered(obj ufs.Object, err error) bool {
+func altered(a objstore.Answer, obj ufs.Object, err error) bool {
 	if err == nil {
 		return false
 	}
-	tag, strong := strongTag(strings.TrimPrefix(a.etag, "W/"))
+	tag, strong := objstore.StrongTag(strings.TrimPrefix(a.ETag, "W/"))
 	if !strong || tag != obj.Tag {
 		return false
 	}
-	_, length := errors.AsType[*lengthError](err)
-	return length || a.status == http.StatusOK || strings.HasPrefix(a.etag, "W/")
+	_, length := errors.AsType[*objstore.LengthError](err)
+	return length || a.Status == http.StatusOK || strings.HasPrefix(a.ETag, "W/")
 }
 
 // alteredError is that of bytes that cannot be had as they are stored.
@@ -102,24 +66,24 @@ func alteredError(why error) error {
 		WithHint("does a proxy or the cloud decompress objects that have Content-Encoding: gzip? Give them Cache-Control: no-transform, or store them without Content-Encoding")
 }
 
-// getStored asks for e as it is stored, and in the other encoding where the answer
+// Get implements objstore.Bucket. It asks for e as it is stored, and in the other encoding where the answer
 // is not that.
-func (s *Store) getStored(ctx context.Context, obj ufs.Object, e block.Extent) (io.ReadCloser, error) {
-	gzip := s.gzip.Load()
-	head, content, err := s.getChecked(ctx, gzip, obj, e)
-	if !head.altered(obj, err) {
+func (b *bucket) Get(ctx context.Context, key string, obj ufs.Object, e block.Extent) (io.ReadCloser, error) {
+	gzip := b.gzip.Load()
+	head, content, err := b.getChecked(ctx, gzip, key, obj, e)
+	if !altered(head, obj, err) {
 		return content, err
 	}
-	head, content, err = s.getChecked(ctx, !gzip, obj, e)
+	head, content, err = b.getChecked(ctx, !gzip, key, obj, e)
 	switch {
 	case err == nil:
-		s.gzip.Store(!gzip)
+		b.gzip.Store(!gzip)
 		return content, nil
-	case !head.altered(obj, err):
+	case !altered(head, obj, err):
 		return nil, err
-	case head.status == http.StatusPartialContent && errors.Is(err, errs.Stale):
+	case head.Status == http.StatusPartialContent && errors.Is(err, errs.Stale):
 		// A part of something longer or shorter: the caller may be wrong about its length.
-		if info, serr := s.statObject(ctx, obj.Path); serr == nil && info.Size != obj.Length {
+		if info, serr := b.Head(ctx, key, objstore.HeadOptions{}); serr == nil && info.Size != obj.Length {
 			return nil, err
 		}
 	}
@@ -127,14 +91,14 @@ func (s *Store) getStored(ctx context.Context, obj ufs.Object, e block.Extent) (
 }
 
 // head asks for what is known of an object, as it is stored.
-func (s *Store) head(ctx context.Context, in *s3.HeadObjectInput) (*s3.HeadObjectOutput, error) {
-	gzip := s.gzip.Load()
-	out, err := s.client.HeadObject(withEncoding(ctx, gzip), in)
+func (b *bucket) head(ctx context.Context, in *s3.HeadObjectInput) (*s3.HeadObjectOutput, error) {
+	gzip := b.gzip.Load()
+	out, err := b.client.HeadObject(withEncoding(ctx, gzip), in)
 	if err != nil || tellsLength(out) {
 		return out, err
 	}
-	if other, err := s.client.HeadObject(withEncoding(ctx, !gzip), in); err == nil && tellsLength(other) {
-		s.gzip.Store(!gzip)
+	if other, err := b.client.HeadObject(withEncoding(ctx, !gzip), in); err == nil && tellsLength(other) {
+		b.gzip.Store(!gzip)
 		return other, nil
 	}
 	return nil, alteredError(errors.New("it does not say how long the object is"))

@@ -123,13 +123,13 @@ func TestCompressedOnTheWay(t *testing.T) {
 		defer z.Close()
 		_, _ = io.Copy(z, bytes.NewReader(data)) // the reader may be gone
 	})
-	s.gzip.Store(true)
+	s.bucket.gzip.Store(true)
 	for range 2 {
 		if err := getAll(t, s); err != nil {
 			t.Error(err)
 		}
 	}
-	if s.gzip.Load() {
+	if s.bucket.gzip.Load() {
 		t.Error("it goes on to ask for gzip")
 	}
 }

@@ -15,24 +15,26 @@ import (
 	"github.com/aws/smithy-go"
 
 	"millrace/internal/errs"
+	"millrace/ufs/internal/objhttp"
+	"millrace/ufs/internal/objstore"
 )
 
 // fail gives an error of the SDK its kind, and a text that a user can act on. ctx is the
 // caller's own: a deadline of a part of the request does not count as the caller's.
-func (s *Store) fail(ctx context.Context, op, path string, err error) error {
+func (b *bucket) fail(ctx context.Context, err error) *errs.Error {
 	if cause := ctx.Err(); cause != nil {
-		return errs.Wrap(cause, op, s.name(path))
+		return errs.E(errs.KindOf(cause), "", "", cause)
 	}
 	if credentials, ok := errors.AsType[*credentialsError](err); ok {
-		return errs.E(errs.Permission, op, s.name(path), credentials).
+		return errs.E(errs.Permission, "", "", credentials).
 			WithHint("set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or the option profile, credentials_file, access_key_env with secret_key_env, or anonymous=true")
 	}
 	if own, ok := errors.AsType[*errs.Error](err); ok { // of the limiter or the pages
-		return errs.Wrap(own, op, s.name(path))
+		return errs.E(own.Kind, "", "", own)
 	}
 	response, ok := errors.AsType[*awshttp.ResponseError](err)
-	if !ok || response.HTTPStatusCode() == 0 || errors.Is(err, errStalled) || isCutOff(response) {
-		return s.failWithout(op, path, err)
+	if !ok || response.HTTPStatusCode() == 0 || errors.Is(err, objhttp.ErrStalled) || isCutOff(response) {
+		return b.failWithout(err)
 	}
 	status := response.HTTPStatusCode()
 	code, message := "", http.StatusText(status)
@@ -42,10 +44,7 @@ func (s *Store) fail(ctx context.Context, op, path string, err error) error {
 			message = m
 		}
 	}
-	kind, hint := s.classify(response, path, code)
-	if kind == errs.Permission && op == "list" && path == "" && status == http.StatusForbidden {
-		hint += "; if they may list some prefixes only, bind one of these"
-	}
+	kind, hint := b.classify(response, code)
 	text := fmt.Sprintf("%s (HTTP %d", message, status)
 	if code != "" && code != message {
 		text += ", " + code
@@ -53,11 +52,11 @@ func (s *Store) fail(ctx context.Context, op, path string, err error) error {
 	if id := response.ServiceRequestID(); id != "" {
 		text += ", request " + id
 	}
-	e := errs.E(kind, op, s.name(path), errors.New(text+")"))
-	if hint != "" {
-		e = e.WithHint(hint)
+	cause := errors.New(text + ")")
+	if code == codeNoSuchBucket {
+		cause = objstore.NoBucket(cause)
 	}
-	return e
+	return errs.E(kind, "", "", cause).WithHint(hint)
 }
 
 // isCutOff reports whether an answer whose status tells little broke off before its code. That of
@@ -68,28 +67,25 @@ func isCutOff(response *awshttp.ResponseError) bool {
 }
 
 // classify returns the kind of an answer that is an error, and a hint.
-func (s *Store) classify(response *awshttp.ResponseError, path, code string) (errs.Kind, string) {
+func (b *bucket) classify(response *awshttp.ResponseError, code string) (errs.Kind, string) {
 	kind, hint := classify(response.HTTPStatusCode(), code)
 	if region := response.Response.Header.Get("X-Amz-Bucket-Region"); region != "" && kind == errs.Invalid {
 		hint = "the bucket is in region " + region + ": set the option region"
 	}
-	if code == codeNoSuchBucket && path == "" {
-		kind = errs.NotFound // the root itself; see the function classify
-	}
 	if hint == "" && response.HTTPStatusCode() == http.StatusBadRequest {
-		hint = s.badRequestHint(code)
+		hint = b.badRequestHint(code)
 	}
 	return kind, hint
 }
 
 // badRequestHint guesses the cause of a 400 without details.
-func (s *Store) badRequestHint(code string) string {
+func (b *bucket) badRequestHint(code string) string {
 	switch {
 	case code == "KeyTooLongError":
 		return "the server takes no key as long as this"
 	case code == "InvalidBucketName":
 		return "a bucket's name has 3 to 63 lower-case letters, digits, dots and hyphens"
-	case strings.HasPrefix(s.endpoint, "http://") && !strings.HasPrefix(code, "Invalid"):
+	case strings.HasPrefix(b.Endpoint, "http://") && !strings.HasPrefix(code, "Invalid"):
 		return "does the endpoint speak https? If the object is encrypted with SSE-C, set the option sse_c_key_file"
 	default:
 		return "if the object is encrypted with SSE-C, set the option sse_c_key_file"
@@ -97,11 +93,11 @@ func (s *Store) badRequestHint(code string) string {
 }
 
 // failWithout classifies an error that came without an answer.
-func (s *Store) failWithout(op, path string, err error) error {
+func (b *bucket) failWithout(err error) *errs.Error {
 	var unwritten *smithy.SerializationError
 	var params smithy.InvalidParamsError
 	if errors.As(err, &unwritten) || errors.As(err, &params) {
-		return errs.E(errs.Invalid, op, s.name(path), err)
+		return errs.E(errs.Invalid, "", "", err)
 	}
 	// What the SDK puts in front, the operation and the URL, says nothing new.
 	if operation, ok := errors.AsType[*smithy.OperationError](err); ok {
@@ -113,17 +109,15 @@ func (s *Store) failWithout(op, path string, err error) error {
 	hint := tlsHint(err)
 	switch {
 	case hint != "":
-	case errors.Is(err, errNoResult):
-		hint = "is the server healthy, and does a proxy in front of it cut long answers off?"
-	case timedOut(err), errors.Is(err, errStalled):
+	case objhttp.TimedOut(err), errors.Is(err, objhttp.ErrStalled):
 		hint = "the endpoint takes connections and does not answer: is it an S3 server, and is it healthy?"
 	default:
 		hint = "is the endpoint right, and can it be reached?"
 	}
-	if name := endpointVariable(s.endpoint); name != "" {
+	if name := endpointVariable(b.Endpoint); name != "" {
 		hint = "the environment variable " + name + " names this endpoint; " + hint
 	}
-	return errs.E(errs.Unavailable, op, s.name(path), fmt.Errorf("endpoint %s: %w", s.endpoint, err)).WithHint(hint)
+	return errs.E(errs.Unavailable, "", "", fmt.Errorf("endpoint %s: %w", b.Endpoint, err)).WithHint(hint)
 }
 
 // endpointVariable returns the environment variable that the SDK takes an endpoint from; ""

@@ -20,6 +20,7 @@ import (
 	"millrace/internal/errs"
 	"millrace/internal/s3call"
 	"millrace/ufs"
+	"millrace/ufs/internal/objstore"
 )
 
 // maxRefusalText bounds the code and the message of a refusal, in bytes.
@@ -40,25 +41,25 @@ type exchange struct {
 }
 
 // send makes one attempt.
-func (s *Store) send(ctx context.Context, x *exchange) (s3call.Reply, error) {
-	if s.payer != "" {
-		x.header.Set("X-Amz-Request-Payer", string(s.payer))
+func (b *bucket) send(ctx context.Context, x *exchange) (s3call.Reply, error) {
+	if b.payer != "" {
+		x.header.Set("X-Amz-Request-Payer", string(b.payer))
 	}
 	var err error
 	if options := []func(*s3.Options){single(x.body, x.header), s3.WithAPIOptions(x.attach)}; x.key == "" {
-		_, err = s.client.HeadBucket(ctx, &s3.HeadBucketInput{Bucket: &s.bucket}, options...)
+		_, err = b.client.HeadBucket(ctx, &s3.HeadBucketInput{Bucket: &b.name}, options...)
 	} else {
-		_, err = s.client.HeadObject(ctx, &s3.HeadObjectInput{Bucket: &s.bucket, Key: &x.key}, options...)
+		_, err = b.client.HeadObject(ctx, &s3.HeadObjectInput{Bucket: &b.name, Key: &x.key}, options...)
 	}
 	if x.body != nil {
 		err = x.body.end(err)
 	}
 	if x.response == nil {
-		return s3call.Reply{}, s.failChange(ctx, err)
+		return s3call.Reply{}, b.failChange(ctx, err)
 	}
 	reply := x.reply()
 	if redirected := reply.Status/100 == 3 && reply.Status != http.StatusNotModified; err != nil && (redirected || isAboutKeys(reply.Code)) {
-		return s3call.Reply{}, s.failChange(ctx, err) // the client can do nothing about it
+		return s3call.Reply{}, b.failChange(ctx, err) // the client can do nothing about it
 	}
 	return reply, nil
 }
@@ -71,7 +72,7 @@ func (x *exchange) attach(stack *middleware.Stack) error {
 				if x.subresource != "" {
 					x.query.Set(x.subresource, "")
 				}
-				req.Method, req.URL.RawQuery = x.method, encodeTags(x.query)
+				req.Method, req.URL.RawQuery = x.method, objstore.EncodeQuery(x.query)
 			}
 			return next.HandleBuild(ctx, in)
 		})
@@ -111,7 +112,7 @@ func (x *exchange) reply() s3call.Reply {
 		text := cmp.Or(http.StatusText(status), "Unknown")
 		return s3call.Reply{Status: status, Code: cut(cmp.Or(refusal.Code, strings.ReplaceAll(text, " ", ""))), Message: cut(cmp.Or(refusal.Message, text))}
 	}
-	return s3call.Reply{Status: status, Body: x.document, Header: shownHeaders(x.response.Header, func(name string) bool {
+	return s3call.Reply{Status: status, Body: x.document, Header: objstore.ShownHeaders(x.response.Header, func(name string) bool {
 		switch name {
 		case "etag", "last-modified", "content-length", "content-range", "x-amz-mp-parts-count", "x-amz-delete-marker", "x-amz-copy-source-version-id":
 			return true
@@ -122,7 +123,7 @@ func (x *exchange) reply() s3call.Reply {
 }
 
 // tellLatest tells of the latest versions in a page of ListObjectVersions.
-func (s *Store) tellLatest(document []byte, tell func(ufs.Info)) {
+func (b *bucket) tellLatest(document []byte, tell func(ufs.Info)) {
 	var page struct {
 		Encoding string `xml:"EncodingType"`
 		Entries  []struct {
@@ -139,12 +140,12 @@ func (s *Store) tellLatest(document []byte, tell func(ufs.Info)) {
 		if key, err := url.QueryUnescape(e.Key); err == nil && page.Encoding != "" {
 			e.Key = key
 		}
-		switch path, inside := strings.CutPrefix(e.Key, s.prefix); {
+		switch path, inside := strings.CutPrefix(e.Key, b.Prefix); {
 		case !e.Latest || !inside || path == "" || !ufs.ValidPath(path):
 		case e.XMLName.Local == "DeleteMarker":
 			tell(ufs.Info{Path: path})
 		default:
-			tell(s.fileInfo(path, version{etag: e.ETag, modified: e.Modified, length: e.Size}, s.now()))
+			tell((&objstore.Object{ETag: e.ETag, Modified: e.Modified, Size: e.Size}).Info(path, b.Now()))
 		}
 	}
 }

@@ -49,7 +49,7 @@ func setKeys(t testing.TB, endpoint string) map[string]string {
 
 // hasty waits for nothing between attempts.
 func hasty(s *Store) *Store {
-	s.pause = func(int, error) (time.Duration, error) { return 0, nil }
+	s.bucket.Pause = func(int, error) (time.Duration, error) { return 0, nil }
 	return s
 }
 

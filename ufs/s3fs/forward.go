@@ -19,6 +19,7 @@ import (
 	"millrace/internal/s3call"
 	"millrace/ufs"
 	"millrace/ufs/internal/backend"
+	"millrace/ufs/internal/objstore"
 )
 
 // How a request of package s3call becomes one to the server. exchange.go sends it.
@@ -27,7 +28,8 @@ var _ ufs.Forwarder = (*Store)(nil)
 
 // Forward implements ufs.Forwarder.
 func (s *Store) Forward(ctx context.Context, r ufs.Forwarded) (s3call.Reply, error) {
-	x, err := s.exchangeOf(r)
+	b := s.bucket
+	x, err := b.exchangeOf(r)
 	if err == nil {
 		err = s.guardConditions(ctx, r, x.header)
 	}
@@ -36,20 +38,20 @@ func (s *Store) Forward(ctx context.Context, r ufs.Forwarded) (s3call.Reply, err
 	case errors.Is(err, errs.Stale):
 		return s3call.Reply{Status: http.StatusPreconditionFailed, Code: "PreconditionFailed", Message: "At least one of the pre-conditions you specified did not hold"}, nil
 	case err == nil:
-		reply, err = s.send(ctx, x)
+		reply, err = b.send(ctx, x)
 	}
 	if r.Op == s3call.DeleteMarker {
-		s.kept.forget(r.Path)
+		objstore.Forget(s.files, r.Path)
 	}
 	if err == nil && r.Latest != nil {
-		s.tellLatest(reply.Body, r.Latest)
+		b.tellLatest(reply.Body, r.Latest)
 	}
-	return reply, errs.Wrap(err, string(r.Op), s.name(r.Path))
+	return reply, errs.Wrap(err, string(r.Op), b.Name(r.Path))
 }
 
-func (s *Store) exchangeOf(r ufs.Forwarded) (*exchange, error) {
+func (b *bucket) exchangeOf(r ufs.Forwarded) (*exchange, error) {
 	spec := r.Op.Spec()
-	if err := cmp.Or(r.Check(), s.checkTarget(spec, r.Path)); err != nil {
+	if err := cmp.Or(r.Check(), b.checkTarget(spec, r.Path)); err != nil {
 		return nil, err
 	}
 	x := &exchange{method: spec.Method, subresource: spec.Subresource, query: url.Values{}, header: http.Header{}}
@@ -62,74 +64,74 @@ func (s *Store) exchangeOf(r ufs.Forwarded) (*exchange, error) {
 		}
 		x.header.Set(name, value)
 	}
-	x.header.Del(draftHeader)
+	x.header.Del(objstore.DraftHeader)
 	switch spec.Target {
 	case s3call.Object:
-		x.key = s.key(r.Path)
+		x.key = b.Key(r.Path)
 	case s3call.Marker:
-		x.key = s.dirKey(r.Path)
+		x.key = b.DirKey(r.Path)
 	case s3call.Tree:
-		x.query.Set("prefix", s.dirKey(r.Path)+r.Query["prefix"])
+		x.query.Set("prefix", b.DirKey(r.Path)+r.Query["prefix"])
 		if after, ok := r.Query["key-marker"]; ok {
-			x.query.Set("key-marker", s.dirKey(r.Path)+after)
+			x.query.Set("key-marker", b.DirKey(r.Path)+after)
 		}
 	case s3call.Bucket:
 	}
 	if spec.Describes {
 		own := x.header
-		x.header = s.policy.Clone()
-		overlay(x.header, own)
+		x.header = b.Policy.Clone()
+		objstore.Overlay(x.header, own)
 	}
 	if x.key != "" && spec.Subresource != "tagging" && spec.Method != http.MethodDelete {
-		maps.Copy(x.header, s.encryption("X-Amz"))
+		maps.Copy(x.header, b.encryption("X-Amz"))
 	}
 	if spec.Copies {
-		return x, s.setSource(x, r)
+		return x, b.setSource(x, r)
 	}
-	return x, s.setBody(x, r)
+	return x, b.setBody(x, r)
 }
 
 // checkTarget refuses a path that would make a request about an object one about the bucket.
-func (s *Store) checkTarget(spec s3call.Spec, path string) error {
+func (b *bucket) checkTarget(spec s3call.Spec, path string) error {
 	switch {
-	case spec.Writes && !s.writable:
+	case spec.Writes && !b.Writable:
 		return ufs.CheckChange(false)
-	case !ufs.ValidPath(path), spec.Target == s3call.Object && path == "", spec.Target == s3call.Marker && s.dirKey(path) == "":
+	case !ufs.ValidPath(path), spec.Target == s3call.Object && path == "", spec.Target == s3call.Marker && b.DirKey(path) == "":
 		return errs.E(errs.Invalid, "", "", backend.ErrPath)
 	case spec.Writes && path != "":
-		return cmp.Or(ufs.CheckChange(true, path), vendor(s.vendor.Load()).takes(path))
+		return cmp.Or(ufs.CheckChange(true, path), vendor(b.vendor.Load()).CheckName(path))
 	}
 	return nil
 }
 
 func cannotCopy(why string) error { return errs.E(errs.Unsupported, "", "", errors.New(why)) }
 
-func (s *Store) setSource(x *exchange, r ufs.Forwarded) error {
+func (b *bucket) setSource(x *exchange, r ufs.Forwarded) error {
 	from, ok := ufs.As[*Store](r.From)
 	switch {
-	case !ok || from.endpoint != s.endpoint:
+	case !ok || from.bucket.Endpoint != b.Endpoint:
 		return cannotCopy("the source is on another server")
 	case !ufs.ValidPath(r.Source):
 		return errs.E(errs.Invalid, "", "", backend.ErrPath)
-	case r.Op == s3call.CopyObject && s.policy.Get(tagsHeader) != "" && x.header.Get(tagsHeader+"-Directive") != "REPLACE":
+	case r.Op == s3call.CopyObject && b.Policy.Get(objstore.TagsHeader) != "" && x.header.Get(objstore.TagsHeader+"-Directive") != "REPLACE":
 		return cannotCopy("the server does not add the option tags to those of the source")
 	}
-	x.header.Set(copySourceHeader, *from.copySource(r.Source))
-	maps.Copy(x.header, from.encryption(copySourceHeader))
+	x.header.Set(copySourceHeader, *from.bucket.copySource(from.bucket.Key(r.Source)))
+	maps.Copy(x.header, from.bucket.encryption(copySourceHeader))
 	return nil
 }
 
-func (s *Store) setBody(x *exchange, r ufs.Forwarded) error {
+func (b *bucket) setBody(x *exchange, r ufs.Forwarded) error {
 	switch {
 	case (r.Op == s3call.UploadPart) != (r.Part != nil):
 		return errs.E(errs.Invalid, "", "", errors.New("parts, and nothing else, are sent by a worker"))
 	case r.Part != nil: // its checksum is the client's
-		x.body = s.payload(content{r.Part, r.Part.Size(), unchecked})
+		x.body = b.payload(content{r.Part, r.Part.Size(), unchecked})
 	case len(r.Body) > 0:
 		sum := md5.Sum(r.Body) //nolint:gosec // see the import
 		x.header.Set("Content-Md5", base64.StdEncoding.EncodeToString(sum[:]))
-		x.header.Set(typeHeader, "application/xml")
-		x.body = s.payload(content{bytes.NewReader(r.Body), int64(len(r.Body)), unchecked})
+		x.header.Set(objstore.TypeHeader, "application/xml")
+		x.body = b.payload(content{bytes.NewReader(r.Body), int64(len(r.Body)), unchecked})
 	}
 	return nil
 }
@@ -137,30 +139,31 @@ func (s *Store) setBody(x *exchange, r ufs.Forwarded) error {
 // guardConditions sees to it that the conditions of a copy or a completion hold also on a server
 // that ignores them. It is errs.Stale if they do not.
 func (s *Store) guardConditions(ctx context.Context, r ufs.Forwarded, h http.Header) error {
+	b := s.bucket
 	match, none := h.Get("If-Match"), h.Get("If-None-Match")
 	if r.Op != s3call.CopyObject && r.Op != s3call.Complete || match == "" && none == "" {
 		return nil
 	}
 	tag := strings.Trim(match, `"`) // ufs.Absent for If-None-Match
 	if r.Op == s3call.CopyObject {
-		can, err := s.copies.get(ctx)
-		if err == nil && can.on(tag) != honored {
+		can, err := b.probes[objstore.Copies].get(ctx)
+		if err == nil && can.On(tag) != objstore.Honored {
 			err = cannotCopy("the server ignores the conditions of a copy")
 		}
 		return err
 	}
-	can, err := s.uploads.get(ctx)
-	if err != nil || can.on(tag) == honored {
+	can, err := b.probes[objstore.Uploads].get(ctx)
+	if err != nil || can.On(tag) == objstore.Honored {
 		return err
 	}
-	if can.on(tag) == refused {
+	if can.On(tag) == objstore.Refused {
 		h.Del("If-Match")
 		h.Del("If-None-Match")
 	}
 	found, _, err := s.Current(ctx, r.Path)
 	names := func(etag string) bool { return err == nil && (etag == "*" || strings.Trim(etag, `"`) == found.Tag) }
 	switch {
-	case err != nil && !isNoFile(err):
+	case err != nil && !objstore.IsNoFile(err):
 		return err
 	case names(none) || match != "" && !names(match):
 		return errs.Stale

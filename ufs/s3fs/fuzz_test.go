@@ -13,6 +13,7 @@ import (
 
 	"millrace/block"
 	"millrace/ufs"
+	"millrace/ufs/internal/objstore"
 )
 
 // FuzzListing: whatever a server answers to a listing, each entry that is
@@ -109,7 +110,7 @@ func FuzzAnswer(f *testing.F) {
 		if closed := r.Close(); err != nil || closed != nil {
 			return
 		}
-		if tag, _ := strongTag(strings.TrimSpace(etag)); status != 206 || tag != "v1" || strings.TrimSpace(span) != "bytes 2-5/8" || len(got) != 4 {
+		if tag, _ := objstore.StrongTag(strings.TrimSpace(etag)); status != 206 || tag != "v1" || strings.TrimSpace(span) != "bytes 2-5/8" || len(got) != 4 {
 			t.Fatalf("status %d, ETag %q, Content-Range %q gave %q", status, etag, span, got)
 		}
 	})
@@ -152,7 +153,7 @@ func FuzzRetryAfter(f *testing.F) {
 	f.Fuzz(func(t *testing.T, header string) {
 		answer := &http.Response{StatusCode: http.StatusServiceUnavailable, Header: http.Header{"Retry-After": {header}}}
 		err := &awshttp.ResponseError{ResponseError: &smithyhttp.ResponseError{Response: &smithyhttp.Response{Response: answer}}}
-		if d, err := backoff(0, err); err != nil || d < throttleWait/2 || d > max(throttleWait, maxRetryAfter) {
+		if d, err := backoff(0, err); err != nil || d < objstore.ThrottleWait/2 || d > max(objstore.ThrottleWait, objstore.MaxRetryAfter) {
 			t.Errorf("%q: %v, %v", header, d, err)
 		}
 	})

@@ -4,8 +4,6 @@ import (
 	"context"
 	"net/http"
 	"net/url"
-	"strconv"
-	"strings"
 	"sync/atomic"
 	"time"
 
@@ -15,7 +13,6 @@ import (
 	"github.com/aws/smithy-go/encoding/httpbinding"
 	smithyhttp "github.com/aws/smithy-go/transport/http"
 
-	"millrace/block"
 	"millrace/ufs/ufslimit"
 )
 
@@ -75,17 +72,6 @@ const (
 	signingName   = "s3"
 )
 
-// answer is what the head of a GET's answer says.
-type answer struct {
-	status       int
-	etag         string
-	modified     time.Time
-	contentRange string
-	length       int64 // of the body; -1 if it is not said
-	headers      http.Header
-	checksums    bool // they were asked for
-}
-
 // get makes one attempt of a GET. A nil outcome with a nil error says that there
 // was none. With whole it asks for the object and its checksums, which servers send with no range.
 func (g *getter) get(ctx context.Context, in *s3.GetObjectInput, whole bool, limiter *ufslimit.Limiter) (*outcome, error) {
@@ -134,27 +120,6 @@ func (g *getter) get(ctx context.Context, in *s3.GetObjectInput, whole bool, lim
 	}
 	made.resp, made.err = g.next.RoundTrip(req) //nolint:bodyclose // by whom it is given to
 	return &made, nil
-}
-
-// byteRange is the Range header that asks for e.
-func byteRange(e block.Extent) string {
-	b := make([]byte, 0, 48)
-	b = append(b, "bytes="...)
-	b = strconv.AppendInt(b, e.Offset, 10)
-	b = append(b, '-')
-	b = strconv.AppendInt(b, e.End()-1, 10)
-	return string(b)
-}
-
-// answerOf returns what the head of resp says.
-func answerOf(resp *http.Response, checksums bool) answer {
-	a := answer{
-		status: resp.StatusCode, etag: resp.Header.Get("Etag"),
-		contentRange: resp.Header.Get("Content-Range"), length: resp.ContentLength, headers: resp.Header, checksums: checksums,
-	}
-	// A time that cannot be read is none: the tag will differ.
-	a.modified, _ = http.ParseTime(strings.TrimSpace(resp.Header.Get("Last-Modified")))
-	return a
 }
 
 // outcome is that of an attempt which the SDK takes for its own first one.

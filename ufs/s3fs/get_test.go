@@ -19,6 +19,7 @@ import (
 
 	"millrace/block"
 	"millrace/internal/errs"
+	"millrace/internal/ufskind"
 	"millrace/ufs"
 )
 
@@ -77,14 +78,14 @@ func TestGetIsTheSDKs(t *testing.T) {
 			}
 			maps.Copy(options, extra)
 			s := hasty(openStore(t, ufs.Config{URI: "s3://bucket/pre fix", Options: options}))
-			getter := s.getter
+			getter := s.bucket.getter
 			for _, key := range []string{"k", "a/b c", "ü%41+&=;@,'()!*~", "q?x=1#f", "\\\x7f", "\xff\xfe"} {
-				for _, tag := range []string{"v", tagTime + "1136214245:100"} {
+				for _, tag := range []string{"v", ufskind.WeakTag + "1136214245:100"} {
 					obj := ufs.Object{Path: key, Tag: tag, Length: 100}
 					var requests [2]request
 					for i := range requests {
-						if s.getter = getter; i == 1 {
-							s.getter = nil
+						if s.bucket.getter = getter; i == 1 {
+							s.bucket.getter = nil
 						}
 						r, err := s.Read(t.Context(), obj, block.Extent{Offset: 10, Length: 20})
 						if err == nil {
@@ -161,13 +162,13 @@ func TestGetGoesOnWithTheSDK(t *testing.T) {
 func TestGetOfADirectoryBucketIsTheSDKs(t *testing.T) {
 	options := setKeys(t, "")
 	delete(options, optEndpoint)
-	if s := openStore(t, ufs.Config{URI: "s3://name--usw2-az1--x-s3", Options: options}); s.getter != nil {
+	if s := openStore(t, ufs.Config{URI: "s3://name--usw2-az1--x-s3", Options: options}); s.bucket.getter != nil {
 		t.Error("it is asked without the SDK")
 	}
-	if s := openStore(t, ufs.Config{URI: "s3://name", Options: options}); s.getter == nil {
+	if s := openStore(t, ufs.Config{URI: "s3://name", Options: options}); s.bucket.getter == nil {
 		t.Error("a plain bucket is asked by the SDK alone")
-	} else if s.getter.base.Host != "name.s3.us-east-1.amazonaws.com" {
-		t.Errorf("host %s", s.getter.base.Host)
+	} else if s.bucket.getter.base.Host != "name.s3.us-east-1.amazonaws.com" {
+		t.Errorf("host %s", s.bucket.getter.base.Host)
 	}
 }
 
@@ -226,7 +227,7 @@ func TestOutcomeIsClosedUnlessTaken(t *testing.T) {
 func TestGetAllocatesLittle(t *testing.T) {
 	data := make([]byte, 100)
 	s := fakeStore(t, nil, func(w http.ResponseWriter, r *http.Request) { answerObject(w, r, `"v"`, data) })
-	getter := s.getter
+	getter := s.bucket.getter
 	allocations := func() float64 {
 		return testing.AllocsPerRun(50, func() {
 			r, err := s.Read(t.Context(), ufs.Object{Path: "k", Tag: "v", Length: 100}, block.Extent{Length: 100})
@@ -240,9 +241,9 @@ func TestGetAllocatesLittle(t *testing.T) {
 		})
 	}
 	without := allocations()
-	s.getter = nil
+	s.bucket.getter = nil
 	with := allocations()
-	if s.getter = getter; without > with/2 {
+	if s.bucket.getter = getter; without > with/2 {
 		t.Errorf("%v allocations, and %v by the SDK", without, with)
 	}
 }

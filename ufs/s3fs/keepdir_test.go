@@ -11,6 +11,7 @@ import (
 
 	"millrace/internal/testenv"
 	"millrace/ufs"
+	"millrace/ufs/internal/objstore"
 	"millrace/ufs/ufstest"
 )
 
@@ -24,7 +25,7 @@ func (p *proxied) plantMany(t *testing.T, dir string, n int) []ufs.Info {
 	}
 	ufstest.Must(t, p.Remove(t.Context(), p.Create(t, "probed", ""), false))
 	now := time.Now()
-	p.store.now = func() time.Time { return now }
+	p.store.bucket.Now = func() time.Time { return now }
 	p.proxy.Reset()
 	return files
 }
@@ -80,9 +81,9 @@ func TestDirectoryOutlastsItsEntries(t *testing.T) {
 		p := newProxied(t, server, nil)
 		files := p.plantMany(t, "d", 3)
 		ufstest.Must(t, p.Remove(t.Context(), files[0], false))
-		p.bucket.Delete(t, p.store.key(files[1].Path))
-		later := p.store.now().Add(keptDirTTL)
-		p.store.now = func() time.Time { return later }
+		p.bucket.Delete(t, p.store.bucket.Key(files[1].Path))
+		later := p.store.bucket.Now().Add(objstore.KeptDirTTL)
+		p.store.bucket.Now = func() time.Time { return later }
 		ufstest.Must(t, p.Remove(t.Context(), files[2], false))
 		p.WantNames(t, "d")
 	})

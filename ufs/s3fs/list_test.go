@@ -76,7 +76,7 @@ func TestListOddKeys(t *testing.T) {
 	objects["p/"] = "" // this directory is only marked, and p is a file
 	for _, pageSize := range []int32{1, 2, 3, 5, 1000} {
 		s := memoryStore(t, nil, testenv.NewObjects(objects))
-		s.pageSize = pageSize
+		s.bucket.PageSize = pageSize
 		for _, tc := range []struct {
 			dir       string
 			recursive bool

@@ -8,6 +8,8 @@ import (
 	"unicode/utf8"
 
 	smithytime "github.com/aws/smithy-go/time"
+
+	"millrace/ufs/internal/objstore"
 )
 
 // errUnusual says that an answer is not written as servers write it, and is
@@ -30,7 +32,7 @@ func scanPage(s xmlScanner) (*page, error) {
 		root      = "ListBucketResult"
 		perObject = 300 // bytes, mostly
 	)
-	p := &page{objects: make([]object, 0, len(s.rest)/perObject+1)}
+	p := &page{Page: objstore.Page{Objects: make([]objstore.Object, 0, len(s.rest)/perObject+1)}}
 	if err := s.begin(root); err != nil {
 		return nil, err
 	}
@@ -66,9 +68,9 @@ func (p *page) element(s *xmlScanner, name []byte) error {
 	}
 	switch string(name) {
 	case "IsTruncated":
-		p.more, err = strconv.ParseBool(string(text))
+		p.More, err = strconv.ParseBool(string(text))
 	case "NextContinuationToken":
-		err = once(&p.token, text)
+		err = once(&p.Token, text)
 	case "EncodingType":
 		err = once(&p.encoding, text)
 	case "Name", "Prefix", "Delimiter", "MaxKeys", "KeyCount", "ContinuationToken", "StartAfter":
@@ -89,14 +91,14 @@ func once(to *string, text []byte) error {
 
 // contents reads one object.
 func (p *page) contents(s *xmlScanner) error {
-	o := object{size: -1}
+	o := objstore.Object{Size: -1}
 	for keys := 0; ; {
 		name, more, err := s.child("Contents")
 		if err == nil && !more {
 			if keys != 1 {
 				return errUnusual
 			}
-			p.objects = append(p.objects, o)
+			p.Objects = append(p.Objects, o)
 			return nil
 		}
 		if err != nil {
@@ -115,18 +117,18 @@ func (p *page) contents(s *xmlScanner) error {
 		switch string(name) {
 		case "Key":
 			keys++
-			o.key = string(text)
+			o.Key = string(text)
 		case "Size":
-			o.size, err = strconv.ParseInt(string(text), 10, 64)
+			o.Size, err = strconv.ParseInt(string(text), 10, 64)
 		case "ETag":
-			err = once(&o.etag, text)
+			err = once(&o.ETag, text)
 		case "LastModified":
-			o.modified, err = smithytime.ParseDateTime(string(text))
+			o.Modified, err = smithytime.ParseDateTime(string(text))
 		case "StorageClass":
-			if o.class != "" {
+			if o.Class != "" {
 				return errUnusual
 			}
-			o.class = storageClass(text)
+			o.Class = storageClass(text)
 		case "ChecksumAlgorithm", "ChecksumType":
 		default:
 			err = errUnusual
@@ -153,7 +155,7 @@ func (p *page) commonPrefixes(s *xmlScanner) error {
 		if err != nil {
 			return err
 		}
-		p.prefixes = append(p.prefixes, string(text))
+		p.Prefixes = append(p.Prefixes, string(text))
 	}
 }
 

@@ -16,6 +16,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"millrace/internal/testenv"
+	"millrace/ufs/internal/objstore"
 )
 
 const plainListing = `<?xml version="1.0" encoding="UTF-8"?>
@@ -31,14 +32,14 @@ func TestParsePage(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	want := &page{
-		objects: []object{
-			{key: "a+b%2Fc", etag: `"x"`, size: 12, modified: time.Date(2024, 5, 6, 7, 8, 9, 10e6, time.UTC)},
-			{key: `d&e<>'"`, size: -1},
+	want := &page{encoding: "url", Page: objstore.Page{
+		Objects: []objstore.Object{
+			{Key: "a+b%2Fc", ETag: `"x"`, Size: 12, Modified: time.Date(2024, 5, 6, 7, 8, 9, 10e6, time.UTC)},
+			{Key: `d&e<>'"`, Size: -1},
 		},
-		prefixes: []string{"p/"}, encoding: "url", more: true, token: "t/=",
-	}
-	if d := cmp.Diff(want, got, cmp.AllowUnexported(page{}, object{})); d != "" {
+		Prefixes: []string{"p/"}, More: true, Token: "t/=",
+	}}
+	if d := cmp.Diff(want, got, cmp.AllowUnexported(page{})); d != "" {
 		t.Errorf("(-want +got)\n%s", d)
 	}
 }
@@ -95,11 +96,11 @@ func (c *bodyClient) Do(*http.Request) (*http.Response, error) {
 }
 
 // store is one that reads bodies of up to 256 KiB at once.
-func (c *bodyClient) store() *Store {
+func (c *bodyClient) store() *bucket {
 	client := s3.New(s3.Options{
 		Region: "r", HTTPClient: c, Retryer: aws.NopRetryer{}, Credentials: credentials.NewStaticCredentialsProvider("a", "b", ""),
 	})
-	return &Store{client: client, now: time.Now, bodies: bodies{most: 256 << 10}}
+	return &bucket{client: client, Config: &objstore.Config{Now: time.Now}, bodies: bodies{most: 256 << 10}}
 }
 
 // ask reads a body as this package does, and as the SDK does alone.
@@ -125,9 +126,9 @@ func (c *bodyClient) same(t *testing.T) {
 	if sdkErr != nil {
 		return
 	}
-	ours.now = time.Time{}
-	if d := cmp.Diff(sdk, ours, cmp.AllowUnexported(page{}, object{}), cmp.Transformer("empty", func(s []string) []string { return append([]string{}, s...) }),
-		cmp.Transformer("none", func(o []object) []object { return append([]object{}, o...) })); d != "" {
+	ours.Now = time.Time{}
+	if d := cmp.Diff(sdk, ours, cmp.AllowUnexported(page{}), cmp.Transformer("empty", func(s []string) []string { return append([]string{}, s...) }),
+		cmp.Transformer("none", func(o []objstore.Object) []objstore.Object { return append([]objstore.Object{}, o...) })); d != "" {
 		t.Fatalf("(-SDK +ours)\n%s", d)
 	}
 }
@@ -148,8 +149,8 @@ func TestNamesThatXMLCannotHold(t *testing.T) {
 			t.Errorf("%q: %v, the SDK has %v", text, ourErr, sdkErr)
 			continue
 		}
-		if ours.objects[0].key != want || ours.prefixes[0] != want+"/" {
-			t.Errorf("%q is read as %q and %q", text, ours.objects[0].key, ours.prefixes[0])
+		if ours.Objects[0].Key != want || ours.Prefixes[0] != want+"/" {
+			t.Errorf("%q is read as %q and %q", text, ours.Objects[0].Key, ours.Prefixes[0])
 		}
 	}
 	for _, text := range []string{"\x01&nbsp;", "\x01&#;", "\x01&#x;", "\x01&#xd800;", "\x01&#-1;", "\x01&", "\x01&;"} {
@@ -194,9 +195,9 @@ func FuzzPages(f *testing.F) {
 func TestListingIsParsedHere(t *testing.T) {
 	s := memoryStore(t, nil, testenv.NumberedKeys{Prefix: "d/", N: 3})
 	for _, delimiter := range []string{"", "/"} {
-		out, err := s.client.ListObjectsV2(t.Context(), &s3.ListObjectsV2Input{
-			Bucket: &s.bucket, Delimiter: &delimiter,
-		}, s3.WithAPIOptions(s.bodies.decodePages))
+		out, err := s.bucket.client.ListObjectsV2(t.Context(), &s3.ListObjectsV2Input{
+			Bucket: &s.bucket.name, Delimiter: &delimiter,
+		}, s3.WithAPIOptions(s.bucket.bodies.decodePages))
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -63,7 +63,7 @@ func TestConformanceInMemory(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			s.pageSize = 20
+			s.bucket.PageSize = 20
 			return s
 		}
 		return ufstest.Fixture{

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"iter"
+	"net/http"
 	"strings"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
@@ -12,15 +13,39 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/s3/types"
 
 	"millrace/internal/errs"
+	"millrace/ufs/internal/objstore"
 )
 
 // maxVanished bounds the names of a page that were gone when they were asked
 // for.
 const maxVanished = 3
 
+// List implements objstore.Bucket.
+func (b *bucket) List(ctx context.Context, q objstore.Query) (*objstore.Page, error) {
+	list := b.listNames
+	if q.Any {
+		list = b.listAny
+	}
+	p, err := list(ctx, b.listInput(q))
+	if err != nil {
+		e := b.fail(ctx, err)
+		if status, _ := statusOf(err); status == http.StatusNotImplemented && q.Any && !q.Delimited {
+			e.Kind = errs.Unsupported
+		} else if status == http.StatusForbidden && e.Kind == errs.Permission && !q.Any && strings.LastIndexByte(q.Prefix, '/') < len(b.Prefix) {
+			e.Hint += "; if they may list some prefixes only, bind one of these"
+		}
+		return nil, e
+	}
+	if p.vendor != anyVendor {
+		b.vendor.Store(int32(p.vendor))
+	}
+	p.Order = p.vendor.order()
+	return &p.Page, nil
+}
+
 // listNames asks for a page and makes names of its texts. Its common prefixes have objects.
-func (s *Store) listNames(ctx context.Context, in *s3.ListObjectsV2Input) (*page, error) {
-	p, err := s.listPage(ctx, in)
+func (b *bucket) listNames(ctx context.Context, in *s3.ListObjectsV2Input) (*page, error) {
+	p, err := b.listPage(ctx, in)
 	if err != nil {
 		return nil, err
 	}
@@ -29,20 +54,20 @@ func (s *Store) listNames(ctx context.Context, in *s3.ListObjectsV2Input) (*page
 		promised = form
 	}
 	keys := nameReader{
-		store: s, known: &s.keyNotation, texts: p.keys, promised: promised,
-		fits: func(name string) bool { return strings.HasPrefix(name, *in.Prefix) }, lookUp: s.lookUpKey,
+		bucket: b, known: &b.keyNotation, texts: p.Keys, promised: promised,
+		fits: func(name string) bool { return strings.HasPrefix(name, *in.Prefix) }, lookUp: b.lookUpKey,
 	}
 	if err := keys.read(ctx); err != nil {
 		return nil, err
 	}
 	dirs := nameReader{
-		store: s, known: &s.dirNotation, texts: p.dirs, promised: promised,
-		fits: func(name string) bool { return strings.HasPrefix(name, *in.Prefix) && strings.HasSuffix(name, "/") }, lookUp: s.lookUpDir,
+		bucket: b, known: &b.dirNotation, texts: p.Dirs, promised: promised,
+		fits: func(name string) bool { return strings.HasPrefix(name, *in.Prefix) && strings.HasSuffix(name, "/") }, lookUp: b.lookUpDir,
 	}
 	if err := dirs.read(ctx); err != nil || in.Delimiter == nil {
 		return p, err
 	}
-	return p, s.dropDeleted(ctx, *in.Prefix, p)
+	return p, b.dropDeleted(ctx, *in.Prefix, p)
 }
 
 // nameReader makes names of the keys, or of the common prefixes, of a page.
@@ -53,7 +78,7 @@ func (s *Store) listNames(ctx context.Context, in *s3.ListObjectsV2Input) (*page
 // the names that it may stand for. That is remembered, so that it costs a
 // request or two in an hour of a store that has such names.
 type nameReader struct {
-	store    *Store
+	bucket   *bucket
 	known    *learned
 	texts    iter.Seq[*string]
 	promised notation               // what the answer says
@@ -67,7 +92,7 @@ func (r *nameReader) read(ctx context.Context) error {
 	if !anySpecial(r.texts) {
 		return nil
 	}
-	now := r.store.now()
+	now := r.bucket.Now()
 	left := r.told(r.known.get(now))
 	if left == 0 { // the server is another than it was
 		left = r.told(anyNotation)
@@ -132,7 +157,7 @@ func (r *nameReader) ask(ctx context.Context, left notation, text string) (notat
 		name, _ := one.read(text)
 		asked, texts, err := r.lookUp(ctx, name)
 		if err != nil {
-			switch errs.KindOf(r.store.fail(ctx, "list", "", err)) {
+			switch errs.KindOf(r.bucket.fail(ctx, err)) {
 			case errs.Permission, errs.Invalid, errs.Unsupported, errs.NotFound:
 				return r.likely(left), nil // without the right to ask, trust the server
 			default:
@@ -176,12 +201,12 @@ func (r *nameReader) likely(of notation) notation {
 
 // lookUpKey asks for the first of the keys that begin with name, which is
 // name, if it is a key.
-func (s *Store) lookUpKey(ctx context.Context, name string) (asked string, texts []string, err error) {
-	p, err := s.listPage(ctx, s.listInput(name, "/", 1))
+func (b *bucket) lookUpKey(ctx context.Context, name string) (asked string, texts []string, err error) {
+	p, err := b.listPage(ctx, b.listInput(objstore.Query{Prefix: name, Delimited: true, Most: 1}))
 	if err != nil {
 		return "", nil, err
 	}
-	for text := range p.keys {
+	for text := range p.Keys {
 		texts = append(texts, *text)
 	}
 	return name, texts, nil
@@ -189,28 +214,27 @@ func (s *Store) lookUpKey(ctx context.Context, name string) (asked string, texts
 
 // lookUpDir asks for the common prefixes that begin with name, which ends in
 // a slash, but for that slash: the server has to write them.
-func (s *Store) lookUpDir(ctx context.Context, name string) (asked string, texts []string, err error) {
+func (b *bucket) lookUpDir(ctx context.Context, name string) (asked string, texts []string, err error) {
 	asked = strings.TrimSuffix(name, "/")
-	in := s.listInput(asked, "/", s.pageSize)
-	in.StartAfter = aws.String(asked + ".~") // past most of what sorts before the slash
-	p, err := s.listPage(ctx, in)
+	after := asked + ".~" // past most of what sorts before the slash
+	in := b.listInput(objstore.Query{Prefix: asked, Delimited: true, After: after, Most: b.PageSize})
+	p, err := b.listPage(ctx, in)
 	if err != nil {
 		return "", nil, err
 	}
-	for text := range p.dirs {
+	for text := range p.Dirs {
 		texts = append(texts, *text)
 	}
 	return asked, texts, nil
 }
 
-// listInput asks for the keys that begin with a prefix.
-func (s *Store) listInput(prefix, delimiter string, most int32) *s3.ListObjectsV2Input {
+func (b *bucket) listInput(q objstore.Query) *s3.ListObjectsV2Input {
 	in := &s3.ListObjectsV2Input{
-		Bucket: &s.bucket, Prefix: &prefix, MaxKeys: &most,
-		EncodingType: types.EncodingTypeUrl, RequestPayer: s.payer,
+		Bucket: &b.name, Prefix: &q.Prefix, StartAfter: optional(q.After), ContinuationToken: optional(q.Token), MaxKeys: &q.Most,
+		EncodingType: types.EncodingTypeUrl, RequestPayer: b.payer,
 	}
-	if delimiter != "" {
-		in.Delimiter = &delimiter
+	if q.Delimited {
+		in.Delimiter = aws.String("/")
 	}
 	return in
 }

@@ -56,7 +56,7 @@ func TestNamesOfAnyServer(t *testing.T) {
 					m.KeyText, m.PrefixText, m.HidesEncoding = keyText, dirText, hides
 					s := openStore(t, ufs.Config{URI: "s3://bucket", Options: map[string]string{optEndpoint: m.Endpoint, optAnonymous: "true", optRegion: "r"}})
 					for _, names := range bodies {
-						s.keyNotation, s.dirNotation = learned{}, learned{}
+						s.bucket.keyNotation, s.bucket.dirNotation = learned{}, learned{}
 						checkNames(t, m, s, names)
 					}
 				})
@@ -149,7 +149,7 @@ func TestServerIsUpgraded(t *testing.T) {
 	}
 	s := openStore(t, ufs.Config{URI: "s3://bucket", Options: setKeys(t, m.Endpoint)})
 	now := time.Now()
-	s.now = func() time.Time { return now }
+	s.bucket.Now = func() time.Time { return now }
 	check := func(dir string, want ...string) {
 		t.Helper()
 		got, err := collect(t, s, dir, ufs.ListOptions{})

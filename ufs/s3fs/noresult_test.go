@@ -16,6 +16,7 @@ import (
 	"millrace/internal/errs"
 	"millrace/internal/testenv"
 	"millrace/ufs"
+	"millrace/ufs/internal/objstore"
 	"millrace/ufs/ufstest"
 )
 
@@ -34,7 +35,7 @@ func TestAnswerWithoutResultIsNoSuccess(t *testing.T) {
 				t.Errorf("the source is gone: %v", err)
 			}
 		}
-		p.store.copies.can = abilities{absent: honored, match: honored, source: honored} // as on Amazon
+		p.store.bucket.probes[objstore.Copies].can = abilities{Abilities: objstore.Exact()} // as on Amazon
 	}
 
 	u, old := p.begin(t, "f"), p.plant(t, "f", "old")
@@ -70,7 +71,10 @@ func TestProbeOutlastsLostRequests(t *testing.T) {
 		if warnings, err := p.Probe(t.Context()); err != nil || len(warnings) > 0 {
 			t.Errorf("with %+v: %q, %v", f, warnings, err)
 		}
-		return []abilities{p.store.puts.can, p.store.uploads.can, p.store.copies.can, p.store.deletes.can}
+		for _, probe := range p.store.bucket.probes {
+			found = append(found, probe.can)
+		}
+		return found
 	}
 	want := probe(testenv.Fault{})
 	for _, f := range []testenv.Fault{{Disconnect: true}, {LoseAnswer: true}, {Blank: true}} {
@@ -103,7 +107,7 @@ func TestProbeOfUploadsOverlapsItsRequests(t *testing.T) {
 		}
 		return testenv.Fault{}
 	})
-	if can, err := p.store.uploads.get(ctx); err != nil || !can.guardsPartCopies() || !can.marks {
+	if can, err := p.store.bucket.probes[objstore.Uploads].get(ctx); err != nil || !can.GuardsPartCopies() || !can.marks {
 		t.Errorf("the probe finds %+v, %v", can, err)
 	}
 	p.wantLeft(t, 0, 0)
@@ -111,7 +115,7 @@ func TestProbeOfUploadsOverlapsItsRequests(t *testing.T) {
 
 func TestServerWithoutPartCopies(t *testing.T) {
 	p := newProxied(t, testenv.StartS3(t), nil)
-	p.store.wholeLimit = minPart
+	p.store.bucket.WholeLimit = minPart
 	p.proxy.Inject(func(r *http.Request, _ string) testenv.Fault {
 		if r.URL.Query().Has("partNumber") && r.Header.Get(copySourceHeader) != "" {
 			return testenv.Fault{Status: http.StatusBadRequest, Code: "InvalidArgument"}

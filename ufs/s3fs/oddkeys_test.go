@@ -24,7 +24,7 @@ func TestOddKeysThatArePaths(t *testing.T) {
 	}
 	s := memoryStore(t, nil, testenv.NewKeys(keys...))
 	for _, pageSize := range []int32{1, 1000} {
-		s.pageSize = pageSize
+		s.bucket.PageSize = pageSize
 		got, err := collect(t, s, "", ufs.ListOptions{Recursive: true})
 		if err != nil {
 			t.Fatal(err)
@@ -165,7 +165,7 @@ func TestEmptyObjectsCostNothing(t *testing.T) {
 	m := testenv.StartMemoryS3(t)
 	m.SetBucket("bucket", testenv.NumberedKeys{N: 100})
 	s := openStore(t, ufs.Config{URI: "s3://bucket", Options: setKeys(t, m.Endpoint)})
-	s.pageSize = 10
+	s.bucket.PageSize = 10
 	for _, recursive := range []bool{false, true} {
 		before := m.Lists()
 		got, err := collect(t, s, "", ufs.ListOptions{Recursive: recursive})

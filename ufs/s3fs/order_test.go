@@ -30,7 +30,7 @@ func TestKeysOutOfOrder(t *testing.T) {
 	express := openStore(t, ufs.Config{URI: "s3://b--use1-az4--x-s3", Options: setKeys(t, fakeEndpoint(t, silent))})
 	for s, want := range map[*Store]error{s: errs.Unsupported, express: errs.Unsupported, listing("a.txt", "a/x"): nil, listing("a/x", "a.txt"): nil} {
 		if err := ufs.CheckOrder(t.Context(), s); !errors.Is(err, want) {
-			t.Errorf("%s: got %v, want %v", s.uri, err, want)
+			t.Errorf("%s: got %v, want %v", s.bucket.URI, err, want)
 		}
 	}
 }

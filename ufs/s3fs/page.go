@@ -5,35 +5,22 @@ import (
 	"context"
 	"io"
 	"net/http"
-	"sort"
-	"strings"
 	"sync"
-	"time"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/service/s3"
 	"github.com/aws/smithy-go/middleware"
 	smithyhttp "github.com/aws/smithy-go/transport/http"
+
+	"millrace/ufs/internal/objstore"
 )
 
-// page is the answer to one ListObjectsV2.
+// page is the answer to one ListObjectsV2. Its names are as the server wrote them, until listNames has read them.
 type page struct {
-	objects  []object // in byte order of the key
-	prefixes []string // likewise
-	encoding string   // of keys and prefixes, as the server says
-	more     bool
-	token    string    // of the next page
-	now      time.Time // when the server answered
-	vendor   vendor
-}
+	objstore.Page
 
-// object is one object of a page.
-type object struct {
-	key      string // as the server wrote it, until listNames has read it
-	etag     string
-	size     int64 // below 0: not said
-	modified time.Time
-	class    string // see storageClass
+	encoding string // of keys and prefixes, as the server says
+	vendor   vendor
 }
 
 // storageClass returns ufs.Info.Class for the name of a class.
@@ -44,37 +31,9 @@ func storageClass[T ~string | []byte](name T) string {
 	return string(name)
 }
 
-// keys yields the places of the keys.
-func (p *page) keys(yield func(*string) bool) {
-	for i := range p.objects {
-		if !yield(&p.objects[i].key) {
-			return
-		}
-	}
-}
-
-// dirs yields the places of the common prefixes.
-func (p *page) dirs(yield func(*string) bool) {
-	for i := range p.prefixes {
-		if !yield(&p.prefixes[i]) {
-			return
-		}
-	}
-}
-
-// holds reports whether a key of the page begins with prefix; known is false
-// if none does and a later page may have one.
-func (p *page) holds(prefix string) (found, known bool) {
-	i := sort.Search(len(p.objects), func(i int) bool { return p.objects[i].key >= prefix })
-	j := sort.Search(len(p.prefixes), func(j int) bool { return p.prefixes[j] >= prefix })
-	found = (i < len(p.objects) && strings.HasPrefix(p.objects[i].key, prefix)) ||
-		(j < len(p.prefixes) && strings.HasPrefix(p.prefixes[j], prefix))
-	return found, found || i < len(p.objects) || j < len(p.prefixes) || !p.more
-}
-
 // listPage asks for a page. Its names are as the server wrote them.
-func (s *Store) listPage(ctx context.Context, in *s3.ListObjectsV2Input) (*page, error) {
-	out, err := s.client.ListObjectsV2(ctx, in, s3.WithAPIOptions(s.bodies.decodePages))
+func (b *bucket) listPage(ctx context.Context, in *s3.ListObjectsV2Input) (*page, error) {
+	out, err := b.client.ListObjectsV2(ctx, in, s3.WithAPIOptions(b.bodies.decodePages))
 	if err != nil {
 		return nil, err
 	}
@@ -82,38 +41,28 @@ func (s *Store) listPage(ctx context.Context, in *s3.ListObjectsV2Input) (*page,
 	if !ok {
 		p = pageOf(out)
 	}
-	p.now = s.serverTime(out.ResultMetadata)
+	p.Now = b.serverTime(out.ResultMetadata)
 	p.vendor = vendorOfAnswer(out.ResultMetadata)
 	return p, nil
 }
 
-// continues reports whether a page follows p, and makes in, which asked for p, ask for that.
-func (p *page) continues(in *s3.ListObjectsV2Input) bool {
-	if !p.more || p.token == "" || p.token == aws.ToString(in.ContinuationToken) {
-		return false
-	}
-	in.ContinuationToken = &p.token
-	return true
-}
-
 // pageOf returns what the SDK read.
 func pageOf(out *s3.ListObjectsV2Output) *page {
-	p := &page{
-		objects: make([]object, 0, len(out.Contents)), encoding: string(out.EncodingType),
-		more: aws.ToBool(out.IsTruncated), token: aws.ToString(out.NextContinuationToken),
-	}
+	p := &page{encoding: string(out.EncodingType), Page: objstore.Page{
+		Objects: make([]objstore.Object, 0, len(out.Contents)), More: aws.ToBool(out.IsTruncated), Token: aws.ToString(out.NextContinuationToken),
+	}}
 	for i := range out.Contents {
 		o := &out.Contents[i]
 		size := int64(-1)
 		if o.Size != nil {
 			size = *o.Size
 		}
-		p.objects = append(p.objects, object{
-			key: aws.ToString(o.Key), etag: aws.ToString(o.ETag), size: size, modified: aws.ToTime(o.LastModified), class: storageClass(o.StorageClass),
+		p.Objects = append(p.Objects, objstore.Object{
+			Key: aws.ToString(o.Key), ETag: aws.ToString(o.ETag), Size: size, Modified: aws.ToTime(o.LastModified), Class: storageClass(o.StorageClass),
 		})
 	}
 	for i := range out.CommonPrefixes {
-		p.prefixes = append(p.prefixes, aws.ToString(out.CommonPrefixes[i].Prefix))
+		p.Prefixes = append(p.Prefixes, aws.ToString(out.CommonPrefixes[i].Prefix))
 	}
 	return p
 }

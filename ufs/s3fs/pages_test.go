@@ -45,7 +45,7 @@ func TestListInConstantMemory(t *testing.T) {
 			m := testenv.StartMemoryS3(t)
 			m.SetBucket("bucket", testenv.NumberedKeys{Prefix: "big/key-", N: n, Size: 7})
 			s := openStore(t, ufs.Config{URI: "s3://bucket", Options: setKeys(t, m.Endpoint)})
-			s.pageSize = pageSize
+			s.bucket.PageSize = pageSize
 			before, most := liveHeap(), uint64(0)
 			seen, last := 0, ""
 			for info, err := range s.List(t.Context(), tc.dir, ufs.ListOptions{Recursive: tc.recursive}) {
@@ -77,7 +77,7 @@ func TestListPrefetches(t *testing.T) {
 	m := testenv.StartMemoryS3(t)
 	m.SetBucket("bucket", testenv.NumberedKeys{N: 100})
 	s := openStore(t, ufs.Config{URI: "s3://bucket", Options: setKeys(t, m.Endpoint)})
-	s.pageSize = 10
+	s.bucket.PageSize = 10
 	for _, err := range s.List(t.Context(), "", ufs.ListOptions{}) {
 		if err != nil {
 			t.Fatal(err)

@@ -10,6 +10,7 @@ import (
 
 	"millrace/internal/testenv"
 	"millrace/ufs"
+	"millrace/ufs/internal/objstore"
 )
 
 // TestPartsCost: a part of a list is as many requests as it has pages, each of which
@@ -28,7 +29,7 @@ func TestPartsCost(t *testing.T) {
 	counted := &counts{}
 	s := fakeStore(t, counted, func(w http.ResponseWriter, r *http.Request) {
 		q := r.URL.Query()
-		asked = append(asked, fmt.Sprintf("%s after %s", q.Get("max-keys"), strings.ReplaceAll(q.Get("start-after"), lastChar, "$")))
+		asked = append(asked, fmt.Sprintf("%s after %s", q.Get("max-keys"), strings.ReplaceAll(q.Get("start-after"), objstore.LastChar, "$")))
 		m.ServeHTTP(w, r)
 	})
 	for _, tc := range []struct {

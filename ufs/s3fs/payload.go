@@ -14,6 +14,7 @@ import (
 
 	"millrace/internal/earlyanswer"
 	"millrace/ufs"
+	"millrace/ufs/internal/objhttp"
 	"millrace/ufs/ufslimit"
 )
 
@@ -210,7 +211,7 @@ type sender struct {
 // newSender also has the connections of next write whole frames, and hear early refusals.
 func newSender(next *http.Transport, limiter *ufslimit.Limiter) *sender {
 	s := &sender{next: next, slow: next.Clone(), limiter: limiter}
-	s.slow.ResponseHeaderTimeout = copyTimeout
+	s.slow.ResponseHeaderTimeout = objhttp.CopyTimeout
 	dial := earlyanswer.Dial(next.DialContext)
 	next.DialContext = func(ctx context.Context, network, address string) (net.Conn, error) {
 		conn, err := dial(ctx, network, address)

@@ -12,25 +12,18 @@ import (
 
 	"millrace/internal/errs"
 	"millrace/ufs"
+	"millrace/ufs/internal/objstore"
 )
 
-// Probe implements ufs.Writer.
-func (s *Store) Probe(ctx context.Context) ([]string, error) {
-	warnings, err := s.probe(ctx)
-	return warnings, errs.Wrap(err, "try writing to", s.uri)
-}
-
-func (s *Store) probe(ctx context.Context) (warnings []string, err error) {
-	if err := ufs.CheckChange(s.writable); err != nil {
-		return nil, err
-	}
-	t := s.newTrial(trailing)
+// Probe implements objstore.Prober.
+func (b *bucket) Probe(ctx context.Context) (warnings []string, err error) {
+	t := b.newTrial(trailing)
 	if err := t.create(ctx); err != nil {
 		return nil, err
 	}
 	var can [4]abilities
 	var all errgroup.Group
-	for i, f := range []*lazyProbe{s.puts, s.uploads, s.copies, s.deletes} {
+	for i, f := range b.probes {
 		all.Go(func() (err error) {
 			can[i], err = f.get(ctx)
 			return err
@@ -38,7 +31,7 @@ func (s *Store) probe(ctx context.Context) (warnings []string, err error) {
 	}
 	err = all.Wait()
 	if err := t.remove(ctx); err != nil {
-		warnings = append(warnings, fmt.Sprintf("files cannot be removed or renamed, and objects named %s* stay behind: %v", ufs.TempPrefix, err))
+		warnings = append(warnings, objstore.CannotRemove(err))
 	}
 	if errors.Is(err, ufs.ErrUploadLost) {
 		return nil, errs.E(errs.Unsupported, "", "", fmt.Errorf("multipart uploads do not work on this server: %w", err))
@@ -46,8 +39,8 @@ func (s *Store) probe(ctx context.Context) (warnings []string, err error) {
 		return nil, err
 	}
 	warnings = append(warnings, shortcomings(can[0], can[1], can[2], can[3])...)
-	if s.abortAfter > 0 {
-		if _, err := s.client.ListMultipartUploads(ctx, s.uploadsInput()); err != nil || !s.abortAll && !can[1].marks {
+	if b.AbortAfter > 0 {
+		if _, err := b.client.ListMultipartUploads(ctx, b.uploadsInput()); err != nil || !b.abortAll && !can[1].marks {
 			warnings = append(warnings, "uploads that a lost host leaves behind cannot be found: "+hintSweep)
 		}
 	}
@@ -62,11 +55,11 @@ func shortcomings(puts, uploads, copies, deletes abilities) (warnings []string) 
 			lax = append(lax, request)
 		}
 	}
-	note(puts.guards(), "PUT")
-	note(!puts.guards() || !puts.revives && !uploads.revives, "a PUT or an upload over a removed object")
-	note(uploads.guards(), "the completion of multipart uploads")
-	note(copies.guardsCopies() || uploads.guardsPartCopies(), "copies")
-	note(deletes.match == honored, "DELETE")
+	note(puts.Guards(), "PUT")
+	note(!puts.Guards() || !puts.Revives && !uploads.Revives, "a PUT or an upload over a removed object")
+	note(uploads.Guards(), "the completion of multipart uploads")
+	note(copies.GuardsCopies() || uploads.GuardsPartCopies(), "copies")
+	note(deletes.Match == objstore.Honored, "DELETE")
 	if len(lax) > 0 {
 		warnings = append(warnings, "the server does not honor conditions on "+strings.Join(lax, ", ")+
 			": Millrace compares the version just before, but a change that somebody else makes in that moment can be lost")
@@ -74,7 +67,7 @@ func shortcomings(puts, uploads, copies, deletes abilities) (warnings []string) 
 	if puts.checksum == unchecked || uploads.checksum == unchecked {
 		warnings = append(warnings, "the server takes no CRC32C checksums: it may not notice that a body was damaged or cut off")
 	}
-	if uploads.noPartCopy {
+	if uploads.NoPartCopy {
 		warnings = append(warnings, "the server has no UploadPartCopy: a file that is appended to or changed is uploaded again as a whole")
 	}
 	return warnings
@@ -82,37 +75,37 @@ func shortcomings(puts, uploads, copies, deletes abilities) (warnings []string) 
 
 // supportOf tells from the result of a request with a false condition how the server treats
 // that condition.
-func supportOf(err error) (support, error) {
+func supportOf(err error) (objstore.Support, error) {
 	switch {
 	case err == nil:
-		return ignored, nil
-	case isConflict(err):
-		return honored, nil
+		return objstore.Ignored, nil
+	case objstore.IsConflict(err):
+		return objstore.Honored, nil
 	case errors.Is(err, errs.Unsupported), errors.Is(err, errs.Invalid):
-		return refused, nil
+		return objstore.Refused, nil
 	default:
-		return ignored, err
+		return objstore.Ignored, err
 	}
 }
 
 // tryCondition sends a request with a condition that does not hold, and if that is honored,
 // with one that does: there are servers to which nothing matches.
-func tryCondition(wrong, right func() error) (support, error) {
+func tryCondition(wrong, right func() error) (objstore.Support, error) {
 	found, err := supportOf(wrong())
-	if found != honored {
+	if found != objstore.Honored {
 		return found, err
 	}
-	if found, err = supportOf(right()); found != ignored {
-		return refused, nil
+	if found, err = supportOf(right()); found != objstore.Ignored {
+		return objstore.Refused, nil
 	}
-	return honored, err
+	return objstore.Honored, err
 }
 
 // match tries If-Match, whose header begins with prefix, on the object.
-func (t *trial) match(prefix string, send func(conditions http.Header) error) (support, error) {
+func (t *trial) match(prefix string, send func(conditions http.Header) error) (objstore.Support, error) {
 	return tryCondition(
-		func() error { return send(ignored.condition(prefix, wrongTag)) },
-		func() error { return send(ignored.condition(prefix, t.tag)) })
+		func() error { return send(headerOf(prefix, objstore.Ignored.Condition(wrongTag))) },
+		func() error { return send(headerOf(prefix, objstore.Ignored.Condition(t.tag))) })
 }
 
 // conditions tries both conditions of a request that writes an object: on this one and, at the
@@ -121,7 +114,7 @@ func (t *trial) conditions(ctx context.Context, send func(*trial, context.Contex
 	var others sync.WaitGroup
 	defer others.Wait()
 	onMissing := func(conditions http.Header) (result func() error) {
-		missing := t.store.newTrial(t.checksum)
+		missing := t.bucket.newTrial(t.checksum)
 		result = sync.OnceValue(func() error { return send(missing, ctx, conditions) })
 		others.Go(func() {
 			_ = result() // the caller reads it, if it matters
@@ -129,27 +122,27 @@ func (t *trial) conditions(ctx context.Context, send func(*trial, context.Contex
 		})
 		return result
 	}
-	absent := ignored.condition("", ufs.Absent)
-	revived, created := onMissing(ignored.condition("", wrongTag)), onMissing(absent)
-	if can.match, err = t.match("", func(h http.Header) error { return send(t, ctx, h) }); err != nil {
+	absent := headerOf("", objstore.Ignored.Condition(ufs.Absent))
+	revived, created := onMissing(headerOf("", objstore.Ignored.Condition(wrongTag))), onMissing(absent)
+	if can.Match, err = t.match("", func(h http.Header) error { return send(t, ctx, h) }); err != nil {
 		return can, err
 	}
-	if can.match == honored {
+	if can.Match == objstore.Honored {
 		found, err := supportOf(revived())
 		if err != nil {
 			return can, err
 		}
-		can.revives = found != honored
+		can.Revives = found != objstore.Honored
 	}
-	can.absent, err = tryCondition(func() error { return send(t, ctx, absent) }, created)
+	can.Absent, err = tryCondition(func() error { return send(t, ctx, absent) }, created)
 	return can, err
 }
 
 func (t *trial) puts(ctx context.Context) (abilities, error) { return t.conditions(ctx, (*trial).put) }
 
 func (t *trial) deletes(ctx context.Context) (can abilities, err error) {
-	can.match, err = t.match("", func(conditions http.Header) error {
-		err := t.store.repeat(ctx, func() error { return t.store.deleteObject(ctx, t.path, conditions) }, nil)
+	can.Match, err = t.match("", func(conditions http.Header) error {
+		err := t.bucket.repeat(ctx, func() error { return t.bucket.deleteObject(ctx, t.key, conditions) }, nil)
 		if errors.Is(err, errs.NotFound) { // by an attempt whose answer was lost
 			return nil
 		}
@@ -159,19 +152,19 @@ func (t *trial) deletes(ctx context.Context) (can abilities, err error) {
 }
 
 func (t *trial) copies(ctx context.Context) (abilities, error) {
-	source := t.store.newTrial(t.checksum)
+	source := t.bucket.newTrial(t.checksum)
 	defer source.discard(ctx)
 	if err := source.createSource(ctx); err != nil {
 		return abilities{}, err
 	}
 	send := func(to *trial, ctx context.Context, conditions http.Header) error {
-		return to.replace(ctx, func() (written, error) {
-			return t.store.copyObject(ctx, source.path, to.path, t.store.policy, conditions)
+		return to.replace(ctx, func() (objstore.Written, error) {
+			return t.bucket.copyObject(ctx, source.key, to.key, t.bucket.Policy, conditions)
 		})
 	}
 	can, err := t.conditions(ctx, send)
 	if err == nil {
-		can.source, err = source.match(sourcePrefix, func(h http.Header) error { return send(t, ctx, h) })
+		can.Source, err = source.match(sourcePrefix, func(h http.Header) error { return send(t, ctx, h) })
 	}
 	return can, err
 }
@@ -188,11 +181,11 @@ func (t *trial) uploads(ctx context.Context) (abilities, error) {
 	// The rest has objects of its own and runs at once, since a writer's first part waits for it.
 	var (
 		can               abilities
-		source            support
+		source            objstore.Support
 		noPartCopy, marks bool
 		all               errgroup.Group
 	)
-	copied, marked := t.store.newTrial(t.checksum), t.store.newTrial(t.checksum)
+	copied, marked := t.bucket.newTrial(t.checksum), t.bucket.newTrial(t.checksum)
 	all.Go(func() (err error) {
 		can, err = t.conditions(ctx, (*trial).upload)
 		return err
@@ -202,7 +195,7 @@ func (t *trial) uploads(ctx context.Context) (abilities, error) {
 		source, noPartCopy, err = copied.partCopies(ctx)
 		return err
 	})
-	if t.store.abortAfter > 0 {
+	if t.bucket.AbortAfter > 0 {
 		all.Go(func() (err error) {
 			defer marked.discard(ctx)
 			marks, err = marked.works(ctx, marked.markedUpload(ctx))
@@ -210,7 +203,7 @@ func (t *trial) uploads(ctx context.Context) (abilities, error) {
 		})
 	}
 	err := all.Wait()
-	can.source, can.noPartCopy, can.marks = source, noPartCopy, marks
+	can.Source, can.NoPartCopy, can.marks = source, noPartCopy, marks
 	return can, err
 }
 
@@ -227,19 +220,19 @@ func (t *trial) works(ctx context.Context, err error) (bool, error) {
 }
 
 // partCopies makes the object, and tries UploadPartCopy and the condition on its source.
-func (t *trial) partCopies(ctx context.Context) (source support, missing bool, err error) {
+func (t *trial) partCopies(ctx context.Context) (source objstore.Support, missing bool, err error) {
 	if err := t.createSource(ctx); err != nil {
-		return ignored, false, err
+		return objstore.Ignored, false, err
 	}
-	u, err := t.store.begin(ctx, ufs.Draft{Path: t.path}, t.store.policy)
+	u, err := t.bucket.begin(ctx, t.key, t.bucket.Policy)
 	if err != nil {
-		return ignored, false, err
+		return objstore.Ignored, false, err
 	}
-	defer t.store.discard(ctx, u)
-	if err := t.copyPart(ctx, u, nil); isRefusal(err) || errors.Is(err, errNoResult) {
-		return refused, true, nil
+	defer t.abort(ctx, u)
+	if err := t.copyPart(ctx, u, nil); isRefusal(err) || errors.Is(err, objstore.ErrNoResult) {
+		return objstore.Refused, true, nil
 	} else if err != nil {
-		return ignored, false, err
+		return objstore.Ignored, false, err
 	}
 	source, err = t.match(sourcePrefix, func(h http.Header) error { return t.copyPart(ctx, u, h) })
 	return source, false, err
@@ -248,11 +241,11 @@ func (t *trial) partCopies(ctx context.Context) (source support, missing bool, e
 // markedUpload fails unless Sweep would know the upload by its mark. There are servers that
 // want all parts to be in the object.
 func (t *trial) markedUpload(ctx context.Context) error {
-	return t.uploadBy(ctx, nil, func(u ufs.Upload) (string, error) {
-		if err := t.store.mark(ctx, u, t.checksum); err != nil {
+	return t.uploadBy(ctx, nil, func(u objstore.Upload) (string, error) {
+		if err := t.bucket.mark(ctx, u, t.checksum); err != nil {
 			return "", err
 		}
-		if _, marked, err := t.store.lastPart(ctx, listedUpload{t.store.key(t.path), u.ID}); err != nil {
+		if _, marked, err := t.bucket.lastPart(ctx, u); err != nil {
 			return "", err
 		} else if !marked {
 			return "", errs.Unsupported

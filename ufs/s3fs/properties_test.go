@@ -15,21 +15,28 @@ import (
 	"millrace/internal/errs"
 	"millrace/internal/testenv"
 	"millrace/ufs"
+	"millrace/ufs/internal/objstore"
 	"millrace/ufs/ufstest"
 )
+
+func (p *proxied) headers(t *testing.T, path string) (http.Header, error) {
+	t.Helper()
+	head, err := p.store.bucket.Head(t.Context(), p.store.bucket.Key(path), objstore.HeadOptions{})
+	return head.Header, err
+}
 
 // wantHeaders checks an object's headers and tags.
 func (p *proxied) wantHeaders(t *testing.T, path string, want map[string]string) {
 	t.Helper()
-	_, h, err := p.store.describe(t.Context(), path)
+	h, err := p.headers(t, path)
 	ufstest.Must(t, err)
-	out, err := p.bucket.S3.Client().GetObjectTagging(t.Context(), &s3.GetObjectTaggingInput{Bucket: &p.bucket.Name, Key: new(p.store.key(path))})
+	out, err := p.bucket.S3.Client().GetObjectTagging(t.Context(), &s3.GetObjectTaggingInput{Bucket: &p.bucket.Name, Key: new(p.store.bucket.Key(path))})
 	ufstest.Must(t, err)
 	tags := make(url.Values)
 	for _, tag := range out.TagSet {
 		tags.Set(*tag.Key, *tag.Value)
 	}
-	h.Set(tagsHeader, encodeTags(tags))
+	h.Set(objstore.TagsHeader, objstore.EncodeQuery(tags))
 	for name, value := range want {
 		if got := h.Get(name); got != value {
 			t.Errorf("%s: %s is %q, want %q", path, name, got, value)
@@ -54,11 +61,11 @@ func (p *proxied) inParts(t *testing.T, d ufs.Draft, over, data string) ufs.Info
 func testPropertiesStay(t *testing.T, kind string, server *testenv.S3) {
 	t.Helper()
 	p := newProxied(t, server, nil)
-	always := map[string]string{typeHeader: "text/csv"}
+	always := map[string]string{objstore.TypeHeader: "text/csv"}
 	if kind == "MinIO" { // the only one with a KMS
-		always[sseHeader], always[kmsKeyHeader] = sseKMS, "arn:aws:kms:"+testenv.KMSKey
+		always[objstore.SSEHeader], always[objstore.KMSKeyHeader] = sseKMS, "arn:aws:kms:"+testenv.KMSKey
 	}
-	all := map[string]string{tagsHeader: "a=b%20c&team=ml", encodingHeader: "br", "X-Amz-Meta-A": "b"}
+	all := map[string]string{objstore.TagsHeader: "a=b%20c&team=ml", encodingHeader: "br", "X-Amz-Meta-A": "b"}
 	maps.Copy(all, always)
 	for i, write := range []func(*testing.T, ufs.Draft, string, string) ufs.Info{p.Write, p.inParts} {
 		d, data := ufstest.NewDraft(fmt.Sprint("from", i)), ufstest.Text(i, 10+i*minPart)
@@ -75,13 +82,13 @@ func testPropertiesStay(t *testing.T, kind string, server *testenv.S3) {
 
 		write(t, ufstest.NewDraft(info.Path), info.Tag, "rewritten")
 		p.wantHeaders(t, info.Path, always)
-		p.wantHeaders(t, info.Path, map[string]string{tagsHeader: "", encodingHeader: "", "X-Amz-Meta-A": ""})
+		p.wantHeaders(t, info.Path, map[string]string{objstore.TagsHeader: "", encodingHeader: "", "X-Amz-Meta-A": ""})
 	}
 
-	p.wantHeaders(t, p.Create(t, "plot.png", "x").Path, map[string]string{typeHeader: "image/png"})
+	p.wantHeaders(t, p.Create(t, "plot.png", "x").Path, map[string]string{objstore.TypeHeader: "image/png"})
 	moved, err := p.Rename(t.Context(), p.Create(t, "draft.json", "x"), ufstest.NewDraft("index.html"), ufs.Absent)
 	ufstest.Must(t, err)
-	p.wantHeaders(t, moved.Path, map[string]string{typeHeader: "text/html"})
+	p.wantHeaders(t, moved.Path, map[string]string{objstore.TypeHeader: "text/html"})
 
 	full := ufstest.NewDraft("full")
 	full.Headers = map[string]string{"x-amz-meta-a": strings.Repeat("x", 2030)}
@@ -97,8 +104,8 @@ func TestWriteUnderAPolicy(t *testing.T) {
 	})
 	p.proxy.Inject(func(r *http.Request, op string) testenv.Fault {
 		makes := r.Method == http.MethodPost && r.URL.Query().Has("uploads") || r.Method == http.MethodPut && !r.URL.Query().Has("uploadId")
-		unsigned := r.Header.Get(typeHeader) != "" && !strings.Contains(r.Header.Get("Authorization"), "content-type") // as Ceph minds
-		for _, name := range []string{sseHeader, kmsKeyHeader, classHeader, "X-Amz-Acl", tagsHeader} {
+		unsigned := r.Header.Get(objstore.TypeHeader) != "" && !strings.Contains(r.Header.Get("Authorization"), "content-type") // as Ceph minds
+		for _, name := range []string{objstore.SSEHeader, objstore.KMSKeyHeader, objstore.ClassHeader, "X-Amz-Acl", objstore.TagsHeader} {
 			if makes && r.Header.Get(name) == "" || unsigned {
 				t.Errorf("%s %s lacks %s, or a signature of its type", op, r.URL, name)
 				return testenv.Fault{Status: http.StatusForbidden, Code: "AccessDenied"}
@@ -106,7 +113,7 @@ func TestWriteUnderAPolicy(t *testing.T) {
 		}
 		return testenv.Fault{}
 	})
-	want := map[string]string{sseHeader: sseKMS, classHeader: "REDUCED_REDUNDANCY", tagsHeader: "team=m%20l"}
+	want := map[string]string{objstore.SSEHeader: sseKMS, objstore.ClassHeader: "REDUCED_REDUNDANCY", objstore.TagsHeader: "team=m%20l"}
 	for name, change := range p.changes(t) {
 		info, err := change(p.plant(t, name, "old"))
 		if p.wantChanged(t, name, info, err); info.Path != "" {
@@ -115,7 +122,7 @@ func TestWriteUnderAPolicy(t *testing.T) {
 	}
 	d := ufstest.NewDraft("own.txt")
 	d.Headers = map[string]string{"x-amz-tagging": "a=b"}
-	p.wantHeaders(t, p.Write(t, d, ufs.Absent, "x").Path, map[string]string{tagsHeader: "a=b&team=m%20l"})
+	p.wantHeaders(t, p.Write(t, d, ufs.Absent, "x").Path, map[string]string{objstore.TagsHeader: "a=b&team=m%20l"})
 	_, err := p.Mkdir(t.Context(), "dir", attr.Change{})
 	ufstest.Must(t, err)
 }

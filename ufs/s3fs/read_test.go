@@ -20,6 +20,8 @@ import (
 	"millrace/internal/errs"
 	"millrace/internal/testenv"
 	"millrace/ufs"
+	"millrace/ufs/internal/objhttp"
+	"millrace/ufs/internal/objstore"
 )
 
 // readAll reads an extent to its end.
@@ -262,8 +264,8 @@ func TestRetries(t *testing.T) {
 	if _, err := readAll(t, s, obj, block.Extent{Length: 5}); !errors.Is(err, errs.Unavailable) {
 		t.Errorf("got %v", err)
 	}
-	if c.get.Load() != maxAttempts {
-		t.Errorf("%d attempts, want %d", c.get.Load(), maxAttempts)
+	if c.get.Load() != objstore.MaxAttempts {
+		t.Errorf("%d attempts, want %d", c.get.Load(), objstore.MaxAttempts)
 	}
 }
 
@@ -284,9 +286,9 @@ func TestBodyStalls(t *testing.T) {
 		w.(http.Flusher).Flush()
 		<-r.Context().Done()
 	})
-	s.guard.limit = 20 * time.Millisecond
+	s.bucket.guard.Limit = 20 * time.Millisecond
 	got, err := readAll(t, s, ufs.Object{Path: "k", Tag: "tag", Length: 100}, block.Extent{Length: 100})
-	if len(got) != 10 || !errors.Is(err, errs.Unavailable) || !errors.Is(err, errStalled) {
+	if len(got) != 10 || !errors.Is(err, errs.Unavailable) || !errors.Is(err, objhttp.ErrStalled) {
 		t.Errorf("%d bytes, %v", len(got), err)
 	}
 }
@@ -322,43 +324,11 @@ func TestBackoff(t *testing.T) {
 	for attempt := range 100 {
 		for _, err := range []error{io.ErrUnexpectedEOF, &smithy.GenericAPIError{Code: "SlowDown"}} {
 			wait, backoffErr := backoff(attempt, err)
-			if backoffErr != nil || wait < failedWait/2 || wait > maxBackoff {
+			if backoffErr != nil || wait < objstore.FailedWait/2 || wait > objstore.MaxBackoff {
 				t.Errorf("attempt %d: %v, %v", attempt, wait, backoffErr)
 			}
 		}
 	}
-}
-
-// FuzzContentRange takes only the one header that says what was asked for.
-func FuzzContentRange(f *testing.F) {
-	for _, h := range []string{"bytes 100-299/1000", "bytes 100-299/*", "bytes */1000", "", "bytes 100-299/01000", "bytes  100-299/1000", "bytes bytes 100-299/1000", "/0"} {
-		f.Add(h)
-	}
-	f.Fuzz(func(t *testing.T, header string) {
-		err := checkContentRange(header, ufs.Object{Length: 1000}, block.Extent{Offset: 100, Length: 200})
-		if (err == nil) != (header == "bytes 100-299/1000") {
-			t.Errorf("%q: %v", header, err)
-		}
-	})
-}
-
-// FuzzTag holds that a tag goes back into a header as it came, and that a tag
-// is never empty.
-func FuzzTag(f *testing.F) {
-	f.Add(`"abc"`)
-	f.Add(`W/"abc"`)
-	f.Add("\x80")
-	f.Add("")
-	f.Fuzz(func(t *testing.T, etag string) {
-		tag := version{etag: etag, length: 1}.tag()
-		strong, ok := strongTag(etag)
-		if tag == "" || (ok && (strong != tag || (etag != tag && etag != `"`+tag+`"`))) {
-			t.Errorf("%q: tag %q, strong %q", etag, tag, strong)
-		}
-		if again, same := strongTag(`"` + tag + `"`); ok && (!same || again != tag) {
-			t.Errorf("%q: %q becomes %q", etag, tag, again)
-		}
-	})
 }
 
 // TestConnectionsAreKept reads many extents, to the end or just their bytes,

@@ -11,13 +11,14 @@ import (
 	"millrace/internal/errs"
 	"millrace/internal/testenv"
 	"millrace/ufs"
+	"millrace/ufs/internal/objstore"
 	"millrace/ufs/ufstest"
 )
 
 func TestRemoveDirectoryWithHadoopsMarks(t *testing.T) {
 	p := newProxied(t, testenv.StartS3(t), nil)
 	out := ufs.Info{Path: "out", Type: ufs.Dir}
-	p.plant(t, "out/_temporary"+folderMark, "")
+	p.plant(t, "out/_temporary"+objstore.FolderMark, "")
 	part := p.plant(t, "out/part", "")
 	if err := p.Remove(t.Context(), out, true); !errors.Is(err, errs.NotEmpty) {
 		t.Fatalf("with a file in it: %v", err)

@@ -3,7 +3,6 @@ package s3fs
 import (
 	"context"
 	"errors"
-	"fmt"
 	"strings"
 	"unicode"
 	"unicode/utf8"
@@ -14,58 +13,28 @@ import (
 	"github.com/aws/smithy-go/middleware"
 	smithyhttp "github.com/aws/smithy-go/transport/http"
 
-	"millrace/internal/errs"
-	"millrace/ufs"
+	"millrace/ufs/internal/objstore"
 )
 
-var _ ufs.BatchRemover = (*Store)(nil)
-
-// RemoveFiles implements ufs.BatchRemover with one DeleteObjects.
-func (s *Store) RemoveFiles(ctx context.Context, dir string, files []ufs.Object) ([]bool, error) {
-	removed, err := s.removeFiles(ctx, dir, files)
-	return removed, errs.Wrap(err, "remove files in", s.name(dir))
-}
-
-func (s *Store) removeFiles(ctx context.Context, dir string, files []ufs.Object) ([]bool, error) {
-	if len(files) > ufs.MaxBatch {
-		return nil, errs.E(errs.Invalid, "", "", fmt.Errorf("%d files, at most %d are allowed", len(files), ufs.MaxBatch))
+// DeleteMany implements objstore.BatchDeleter with one DeleteObjects.
+func (b *bucket) DeleteMany(ctx context.Context, objects []objstore.Object) (deleted map[string]bool, err error) {
+	var named []types.ObjectIdentifier
+	for _, o := range objects {
+		id := types.ObjectIdentifier{Key: &o.Key}
+		if tag, strong := objstore.StrongTag(o.ETag); strong {
+			id.ETag = aws.String(`"` + tag + `"`)
+		}
+		if survivesXML(o.Key) {
+			named = append(named, id)
+		}
 	}
-	var paths []string
-	var objects []types.ObjectIdentifier
-	for _, f := range files {
-		if err := ufs.CheckChange(s.writable, f.Path); err != nil {
-			return nil, err
-		}
-		if above, _ := ufs.Split(f.Path); above != dir {
-			return nil, errs.E(errs.Invalid, "", "", fmt.Errorf("%q is not in this directory", f.Path))
-		}
-		if !survivesXML(s.key(f.Path)) {
-			continue
-		}
-		o := types.ObjectIdentifier{Key: aws.String(s.key(f.Path))}
-		if _, strong := strongTag(f.Tag); strong {
-			o.ETag = aws.String(`"` + f.Tag + `"`)
-		}
-		paths, objects = append(paths, f.Path), append(objects, o)
-	}
-	removed := make([]bool, len(files))
-	if len(objects) == 0 {
-		return removed, nil
-	}
-	var deleted map[string]bool
-	err := s.removing(ctx, dir, paths, false, func() error {
-		return s.repeat(ctx, func() (err error) {
-			deleted, err = s.deleteObjects(ctx, objects)
+	if len(named) > 0 {
+		err = b.repeat(ctx, func() (err error) {
+			deleted, err = b.deleteObjects(ctx, named)
 			return err
 		}, nil)
-	})
-	if err != nil {
-		return nil, err
 	}
-	for i, f := range files {
-		removed[i] = deleted[s.key(f.Path)]
-	}
-	return removed, nil
+	return deleted, err
 }
 
 // survivesXML reports whether a key is sure to reach the server unchanged in a document.
@@ -78,9 +47,9 @@ func survivesXML(key string) bool {
 
 // deleteObjects is a single attempt. It returns the keys that the answer names as deleted,
 // and only these are known to be: an answer may begin with 200 and then break off.
-func (s *Store) deleteObjects(ctx context.Context, objects []types.ObjectIdentifier) (map[string]bool, error) {
-	in := &s3.DeleteObjectsInput{Bucket: &s.bucket, RequestPayer: s.payer, Delete: &types.Delete{Objects: objects}}
-	out, err := s.client.DeleteObjects(ctx, in, single(nil), s3.WithAPIOptions(withContentMD5))
+func (b *bucket) deleteObjects(ctx context.Context, objects []types.ObjectIdentifier) (map[string]bool, error) {
+	in := &s3.DeleteObjectsInput{Bucket: &b.name, RequestPayer: b.payer, Delete: &types.Delete{Objects: objects}}
+	out, err := b.client.DeleteObjects(ctx, in, single(nil), s3.WithAPIOptions(withContentMD5))
 	if err != nil {
 		return nil, err
 	}

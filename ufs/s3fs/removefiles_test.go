@@ -59,7 +59,7 @@ func TestRemoveFilesBelievesOnlyResults(t *testing.T) {
 			}
 			w.Write([]byte(answer))
 		})
-		s.writable = true
+		s.bucket.Writable = true
 		got, err := s.RemoveFiles(t.Context(), "", files)
 		if want == nil && slices.Contains(got, true) || want != nil && !slices.Equal(got, want) {
 			t.Errorf("%q: got %v, %v", answer, got, err)

@@ -7,7 +7,8 @@ import (
 	"io"
 	"maps"
 	"net/http"
-	"time"
+	"slices"
+	"strings"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
 	awsmiddleware "github.com/aws/aws-sdk-go-v2/aws/middleware"
@@ -20,7 +21,8 @@ import (
 
 	"millrace/block"
 	"millrace/internal/errs"
-	"millrace/ufs"
+	"millrace/internal/objmeta"
+	"millrace/ufs/internal/objstore"
 )
 
 // This file has single attempts of the requests that change a bucket. Their errors are
@@ -28,20 +30,9 @@ import (
 
 const copySourceHeader = "X-Amz-Copy-Source"
 
-// errNoResult is an answer of success that does not say what was made. Servers begin
-// such an answer before they have done the work, and front ends make it up.
-var errNoResult = errors.New("the server's answer has no result")
-
-// written is what an answer says of the object that the request made. Without an etag it
-// is no proof that there is one.
-type written struct {
-	etag string
-	at   time.Time
-}
-
 // encryption returns the headers with the customer's key, each beginning with prefix.
-func (s *Store) encryption(prefix string) http.Header {
-	k := s.customerKey.current()
+func (b *bucket) encryption(prefix string) http.Header {
+	k := b.customerKey.current()
 	if k == nil {
 		return nil
 	}
@@ -83,35 +74,35 @@ type content struct {
 	checksum checksum
 }
 
-func (s *Store) payload(c content) *payload {
+func (b *bucket) payload(c content) *payload {
 	if c.size == 0 && c.checksum.framed() {
 		c.checksum = leading
 	}
-	return &payload{body: c.body, size: c.size, checksum: c.checksum, frames: &s.sender.frames}
+	return &payload{body: c.body, size: c.size, checksum: c.checksum, frames: &b.sender.frames}
 }
 
-func (s *Store) putObject(ctx context.Context, path string, c content, headers, conditions http.Header) (written, error) {
+func (b *bucket) putObject(ctx context.Context, key string, c content, headers, conditions http.Header) (objstore.Written, error) {
 	switch {
 	case c.checksum == unchecked && hasChecksum(headers): // the server refuses them
 		headers = headers.Clone()
-		drop(headers, isChecksum)
+		objstore.Drop(headers, isChecksum)
 	case hasChecksum(headers):
 		c.checksum = unchecked
 	case c.checksum == trailing && headers.Get(encodingHeader) != "":
 		c.checksum = leading // servers differ in what they keep of two encodings
 	}
-	p := s.payload(c)
-	in := &s3.PutObjectInput{Bucket: &s.bucket, Key: aws.String(s.key(path)), RequestPayer: s.payer, ContentLength: &c.size}
-	out, err := s.client.PutObject(ctx, in, single(p, headers, conditions, s.encryption("X-Amz")))
+	p := b.payload(c)
+	in := &s3.PutObjectInput{Bucket: &b.name, Key: &key, RequestPayer: b.payer, ContentLength: &c.size}
+	out, err := b.client.PutObject(ctx, in, single(p, headers, conditions, b.encryption("X-Amz")))
 	if err := p.end(err); err != nil {
-		return written{}, err
+		return objstore.Written{}, err
 	}
-	return written{aws.ToString(out.ETag), s.serverTime(out.ResultMetadata)}, nil
+	return objstore.Written{ETag: aws.ToString(out.ETag), At: b.serverTime(out.ResultMetadata)}, nil
 }
 
-func (s *Store) deleteObject(ctx context.Context, path string, conditions http.Header) error {
-	in := &s3.DeleteObjectInput{Bucket: &s.bucket, Key: aws.String(s.key(path)), RequestPayer: s.payer}
-	out, err := s.client.DeleteObject(ctx, in, single(nil, conditions))
+func (b *bucket) deleteObject(ctx context.Context, key string, conditions http.Header) error {
+	in := &s3.DeleteObjectInput{Bucket: &b.name, Key: &key, RequestPayer: b.payer}
+	out, err := b.client.DeleteObject(ctx, in, single(nil, conditions))
 	if err != nil {
 		return err
 	}
@@ -119,33 +110,33 @@ func (s *Store) deleteObject(ctx context.Context, path string, conditions http.H
 		return nil
 	}
 	// Any other status of success may be a front end's.
-	if _, err = s.statObject(ctx, path); isNoFile(err) || errors.Is(err, errs.Permission) {
+	if _, err = b.Head(ctx, key, objstore.HeadOptions{}); objstore.IsNoFile(err) || errors.Is(err, errs.Permission) {
 		return nil
 	}
-	return cmp.Or(err, errNoResult)
+	return cmp.Or(err, objstore.ErrNoResult)
 }
 
-func (s *Store) copySource(path string) *string {
-	return aws.String(s.bucket + "/" + httpbinding.EscapePath(s.key(path), false))
+func (b *bucket) copySource(key string) *string {
+	return aws.String(b.name + "/" + httpbinding.EscapePath(key, false))
 }
 
-func (s *Store) copyObject(ctx context.Context, from, to string, headers ...http.Header) (written, error) {
-	out, err := s.client.CopyObject(ctx, &s3.CopyObjectInput{
-		Bucket: &s.bucket, Key: aws.String(s.key(to)), RequestPayer: s.payer,
-		CopySource: s.copySource(from), MetadataDirective: types.MetadataDirectiveReplace,
-	}, single(nil, append(headers, s.encryption("X-Amz"), s.encryption(copySourceHeader))...))
+func (b *bucket) copyObject(ctx context.Context, from, to string, headers ...http.Header) (objstore.Written, error) {
+	out, err := b.client.CopyObject(ctx, &s3.CopyObjectInput{
+		Bucket: &b.name, Key: &to, RequestPayer: b.payer,
+		CopySource: b.copySource(from), MetadataDirective: types.MetadataDirectiveReplace,
+	}, single(nil, append(headers, b.encryption("X-Amz"), b.encryption(copySourceHeader))...))
 	if err != nil || out.CopyObjectResult == nil {
-		return written{}, err
+		return objstore.Written{}, err
 	}
-	return written{aws.ToString(out.CopyObjectResult.ETag), s.serverTime(out.ResultMetadata)}, nil
+	return objstore.Written{ETag: aws.ToString(out.CopyObjectResult.ETag), At: b.serverTime(out.ResultMetadata)}, nil
 }
 
-func (s *Store) uploadPart(ctx context.Context, u ufs.Upload, number int, c content) (string, error) {
-	p := s.payload(c)
-	out, err := s.client.UploadPart(ctx, &s3.UploadPartInput{
-		Bucket: &s.bucket, Key: aws.String(s.key(u.Draft.Path)), RequestPayer: s.payer,
+func (b *bucket) uploadPart(ctx context.Context, u objstore.Upload, number int, c content) (string, error) {
+	p := b.payload(c)
+	out, err := b.client.UploadPart(ctx, &s3.UploadPartInput{
+		Bucket: &b.name, Key: &u.Key, RequestPayer: b.payer,
 		UploadId: &u.ID, PartNumber: aws.Int32(int32(number)), ContentLength: &c.size,
-	}, single(p, s.encryption("X-Amz")))
+	}, single(p, b.encryption("X-Amz")))
 	if err := p.end(err); err != nil {
 		return "", err
 	}
@@ -155,40 +146,49 @@ func (s *Store) uploadPart(ctx context.Context, u ufs.Upload, number int, c cont
 // result returns what an answer must have.
 func result(text *string) (string, error) {
 	if aws.ToString(text) == "" {
-		return "", errNoResult
+		return "", objstore.ErrNoResult
 	}
 	return *text, nil
 }
 
-func (s *Store) uploadPartCopy(ctx context.Context, u ufs.Upload, number int, from ufs.Object, e block.Extent, conditions http.Header) (string, error) {
+func (b *bucket) uploadPartCopy(ctx context.Context, u objstore.Upload, number int, from objstore.Object, e block.Extent, conditions http.Header) (string, error) {
 	in := &s3.UploadPartCopyInput{
-		Bucket: &s.bucket, Key: aws.String(s.key(u.Draft.Path)), RequestPayer: s.payer,
-		UploadId: &u.ID, PartNumber: aws.Int32(int32(number)), CopySource: s.copySource(from.Path),
+		Bucket: &b.name, Key: &u.Key, RequestPayer: b.payer,
+		UploadId: &u.ID, PartNumber: aws.Int32(int32(number)), CopySource: b.copySource(from.Key),
 	}
-	if e.Length != from.Length { // Amazon takes no range of a small object
-		in.CopySourceRange = aws.String(byteRange(e))
+	if e.Length != from.Size { // Amazon takes no range of a small object
+		in.CopySourceRange = aws.String(objstore.ByteRange(e))
 	}
-	out, err := s.client.UploadPartCopy(ctx, in, single(nil, conditions, s.encryption("X-Amz"), s.encryption(copySourceHeader)))
+	out, err := b.client.UploadPartCopy(ctx, in, single(nil, conditions, b.encryption("X-Amz"), b.encryption(copySourceHeader)))
 	if err != nil {
 		return "", err
 	}
 	if out.CopyPartResult == nil {
-		return "", errNoResult
+		return "", objstore.ErrNoResult
 	}
 	return result(out.CopyPartResult.ETag)
 }
 
-func (s *Store) completeUpload(ctx context.Context, u ufs.Upload, receipts []string, size int64, conditions http.Header) (written, error) {
+func (b *bucket) completeUpload(ctx context.Context, u objstore.Upload, receipts []string, size int64, conditions http.Header) (objstore.Written, error) {
 	parts := make([]types.CompletedPart, len(receipts))
 	for i, receipt := range receipts {
 		parts[i] = types.CompletedPart{PartNumber: aws.Int32(int32(i + 1)), ETag: &receipt}
 	}
-	out, err := s.client.CompleteMultipartUpload(ctx, &s3.CompleteMultipartUploadInput{
-		Bucket: &s.bucket, Key: aws.String(s.key(u.Draft.Path)), RequestPayer: s.payer,
+	out, err := b.client.CompleteMultipartUpload(ctx, &s3.CompleteMultipartUploadInput{
+		Bucket: &b.name, Key: &u.Key, RequestPayer: b.payer,
 		UploadId: &u.ID, MultipartUpload: &types.CompletedMultipartUpload{Parts: parts}, MpuObjectSize: &size,
-	}, single(nil, conditions, s.encryption("X-Amz")))
+	}, single(nil, conditions, b.encryption("X-Amz")))
 	if err != nil {
-		return written{}, err
+		return objstore.Written{}, err
 	}
-	return written{aws.ToString(out.ETag), s.serverTime(out.ResultMetadata)}, nil
+	return objstore.Written{ETag: aws.ToString(out.ETag), At: b.serverTime(out.ResultMetadata)}, nil
+}
+
+// hasChecksum reports whether h has a checksum. A request can have only one.
+func hasChecksum(h http.Header) bool {
+	return slices.ContainsFunc(slices.Collect(maps.Keys(h)), isChecksum)
+}
+
+func isChecksum(name string) bool {
+	return strings.HasPrefix(strings.ToLower(name), objmeta.ChecksumPrefix)
 }

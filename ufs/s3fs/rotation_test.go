@@ -182,8 +182,8 @@ func TestRotatedKeys(t *testing.T) {
 			server.knows("A", "TA")
 			s := hasty(openStore(t, ufs.Config{URI: "s3://bucket", Options: options}))
 			later := time.Duration(0)
-			s.keys.now = func() time.Time { return time.Now().Add(later) }
-			s.keys.grace = time.Minute // a busy machine may need more than refreshWait to read the files
+			s.bucket.keys.now = func() time.Time { return time.Now().Add(later) }
+			s.bucket.keys.grace = time.Minute // a busy machine may need more than refreshWait to read the files
 			check := func(what string) {
 				t.Helper()
 				if err := getAll(t, s); err != nil {
@@ -225,7 +225,7 @@ func TestRotatedKeys(t *testing.T) {
 					t.Errorf("%s: %+v, %v", refusal, info, err)
 				}
 				check(refusal)
-				if s.getter.off.Load() {
+				if s.bucket.getter.off.Load() {
 					t.Error("the refusal of keys was taken for one of our requests")
 				}
 			}
@@ -273,7 +273,7 @@ func TestKeysOfTheMachine(t *testing.T) {
 	}))
 	s := openStore(t, ufs.Config{URI: "s3://bucket", Options: map[string]string{optEndpoint: "http://127.0.0.1:1"}})
 	later := time.Duration(0)
-	s.keys.now = func() time.Time { return time.Now().Add(later) }
+	s.bucket.keys.now = func() time.Time { return time.Now().Add(later) }
 	keys := func(id string) string {
 		return "[default]\naws_access_key_id=" + id + "\naws_secret_access_key=x\n"
 	}
@@ -286,6 +286,6 @@ func TestKeysOfTheMachine(t *testing.T) {
 	} {
 		write(t, file, step.text)
 		later += 2 * keysAge
-		wantKeys(t, s.keys, step.want)
+		wantKeys(t, s.bucket.keys, step.want)
 	}
 }

@@ -71,7 +71,7 @@ func testConformance(t *testing.T, kind string, server *testenv.S3) {
 						if err != nil {
 							t.Fatal(err)
 						}
-						s.pageSize = tc.pageSize
+						s.bucket.PageSize = tc.pageSize
 						return s
 					},
 					Put: func(t testing.TB, path string, data []byte) { t.Helper(); b.Put(t, key(path), data) },

@@ -11,6 +11,8 @@ import (
 	"github.com/aws/aws-sdk-go-v2/aws"
 	v4 "github.com/aws/aws-sdk-go-v2/aws/signer/v4"
 	"github.com/aws/aws-sdk-go-v2/service/s3"
+
+	"millrace/ufs/internal/objstore"
 )
 
 // signer signs the host, the content's type and MD5, and S3's own headers, which is what the protocol asks
@@ -48,7 +50,7 @@ func (s *signer) SignHTTP(
 	all := r.Header
 	r.Header = make(http.Header, len(all))
 	for name, values := range all {
-		if strings.HasPrefix(name, "X-Amz-") || name == typeHeader || name == "Content-Md5" {
+		if strings.HasPrefix(name, "X-Amz-") || name == objstore.TypeHeader || name == "Content-Md5" {
 			r.Header[name] = values
 		}
 	}

@@ -69,10 +69,10 @@ func TestSignaturesHoldBehindFrontEnds(t *testing.T) {
 	if got := collectAll(t, s, "", ufs.ListOptions{}); len(got) != 1 {
 		t.Errorf("the list has %q", got)
 	}
-	for _, s.getter = range []*getter{s.getter, nil} {
+	for _, s.bucket.getter = range []*getter{s.bucket.getter, nil} {
 		data, err := readAll(t, s, ufs.Object{Path: "k", Tag: info.Tag, Length: info.Size}, block.Extent{Length: info.Size})
 		if err != nil || string(data) != "data" {
-			t.Errorf("with the SDK alone: %v: %q, %v", s.getter == nil, data, err)
+			t.Errorf("with the SDK alone: %v: %q, %v", s.bucket.getter == nil, data, err)
 		}
 	}
 }

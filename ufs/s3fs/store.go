@@ -22,46 +22,53 @@ import (
 
 	"millrace/internal/errs"
 	"millrace/ufs"
-	"millrace/ufs/internal/backend"
+	"millrace/ufs/internal/objhttp"
+	"millrace/ufs/internal/objstore"
 	"millrace/ufs/ufslimit"
 )
 
 // Store is a bucket or a prefix of one. It is safe for concurrent use.
 type Store struct {
+	*files
+
+	bucket *bucket
+}
+
+type files = objstore.Store
+
+// bucket makes the requests.
+type bucket struct {
+	*objstore.Config
+
+	name        string
 	client      *s3.Client
 	getter      *getter // nil: every GET is the SDK's
 	keys        *keys   // nil: anonymous
 	transport   *http.Transport
-	guard       *stallGuard
-	limiter     *ufslimit.Limiter
-	bucket      string
-	prefix      string // "" or with a slash at its end
-	uri         string // without a slash at its end
-	endpoint    string // for messages
+	guard       *objhttp.StallGuard
+	sender      *sender
 	payer       types.RequestPayer
 	customerKey *customerKeys // nil: none
 	gzip        atomic.Bool   // objects are asked for with Accept-Encoding: gzip
-	pageSize    int32         // keys per listing request
 	bodies      bodies        // of listings
 	keyNotation learned       // how the server writes keys into lists
 	dirNotation learned       // and common prefixes
 	versioning  atomic.Pointer[versioning]
-	vendor      atomic.Int32 // as the last listing has shown
-	kept        keptDirs
-	now         func() time.Time
-	pause       func(attempt int, err error) (time.Duration, error) // between attempts
-
-	writable   bool
-	sender     *sender
-	abortAfter time.Duration // the age of the uploads that Sweep aborts; 0: none
-	abortAll   bool          // it aborts those of other programs too
-	policy     http.Header   // of every object that is written
-	wholeLimit int64         // the most bytes of one PUT or copy
-	// What the server does with each kind of request.
-	puts, uploads, copies, deletes *lazyProbe
+	vendor      atomic.Int32  // as the last listing has shown
+	checksum    atomic.Uint32 // of a PUT, as Abilities has last found: no probe may run between its HEAD and itself
+	abortAll    bool          // Sweep aborts the uploads of other programs too
+	probes      [4]*lazyProbe // by objstore.Request
 }
 
-var _ ufs.Opener = Open
+var (
+	_ ufs.Opener = Open
+	_ interface {
+		objstore.BatchDeleter
+		objstore.Prober
+		objstore.Sweeper
+		objstore.Inheritor
+	} = (*bucket)(nil)
+)
 
 // Open makes the store of cfg.URI, s3://BUCKET[/PREFIX]. It asks nothing of
 // the network: a bucket that does not exist is seen by the first request.
@@ -84,44 +91,29 @@ func open(ctx context.Context, cfg ufs.Config) (*Store, error) {
 	if !ok {
 		buildable = awshttp.NewBuildableClient()
 	}
-	s := &Store{
-		transport: buildable.GetTransport(),
-		bucket:    set.bucket,
-		uri:       strings.TrimSuffix(scheme+set.bucket+"/"+set.prefix, "/"),
-		pageSize:  1000, // the most that S3 answers
-		bodies:    bodies{most: maxPageBody},
-		now:       time.Now,
-		pause:     backoff,
-
-		writable:   ufs.Writable(cfg.Options),
-		abortAfter: set.abortAfter,
-		abortAll:   set.abortAll,
-		policy:     set.policy,
-		wholeLimit: maxPartSize,
+	shared, err := objstore.NewConfig(cfg, scheme+set.bucket, set.prefix)
+	if err != nil {
+		return nil, err
 	}
-	s.puts, s.uploads = s.onTrial((*trial).puts), s.onTrial((*trial).uploads)
-	s.copies, s.deletes = s.onTrial((*trial).copies), s.onTrial((*trial).deletes)
-	if err := s.setAccess(set); err != nil {
+	shared.Pause, shared.Policy, shared.AbortAfter = backoff, set.policy, set.abortAfter
+	b := &bucket{Config: shared, name: set.bucket, transport: buildable.GetTransport(), bodies: bodies{most: maxPageBody}, abortAll: set.abortAll}
+	b.probes = [...]*lazyProbe{
+		objstore.Puts: b.onTrial((*trial).puts), objstore.Uploads: b.onTrial((*trial).uploads),
+		objstore.Copies: b.onTrial((*trial).copies), objstore.Deletes: b.onTrial((*trial).deletes),
+	}
+	if err := b.setAccess(set); err != nil {
 		return nil, errs.E(errs.Invalid, "open under-store", cfg.URI, err)
 	}
-	if set.prefix != "" {
-		s.prefix = set.prefix + "/"
-	}
-	tuneTransport(s.transport, set.connections)
-	limits, err := ufs.ParseLimits(cfg.Options)
-	if err != nil {
-		return nil, errs.Wrap(err, "open under-store", cfg.URI)
-	}
-	s.limiter = ufslimit.New(limits)
-	s.sender = newSender(s.transport, s.limiter)
-	s.guard = &stallGuard{next: s.sender, limit: stallTimeout}
-	var rt http.RoundTripper = s.guard
+	objhttp.Tune(b.transport, set.connections)
+	b.sender = newSender(b.transport, b.Limiter)
+	b.guard = &objhttp.StallGuard{Next: b.sender, Limit: objhttp.StallTimeout}
+	var rt http.RoundTripper = b.guard
 	if cfg.Observer != nil {
-		rt = &observed{next: rt, observer: cfg.Observer}
+		rt = &objhttp.Observed{Next: rt, Observer: cfg.Observer, Operation: operationOf}
 	}
 	if !set.anonymous {
 		opened, isFirst := time.Now(), true
-		s.keys = newKeys(ctx, func(ctx context.Context) (origin, error) {
+		b.keys = newKeys(ctx, func(ctx context.Context) (origin, error) {
 			if isFirst && time.Since(opened) < refusalPause { // what was just read need not be read again
 				isFirst = false
 				return originOf(awsConfig), nil
@@ -129,29 +121,36 @@ func open(ctx context.Context, cfg ufs.Config) (*Store, error) {
 			c, err := loadConfig(ctx, set)
 			return originOf(c), err
 		})
+		b.Credentials = func() any {
+			if held := b.keys.current(); held != nil {
+				return held
+			}
+			return nil
+		}
 	}
-	s.client = s.newClient(awsConfig, set, &http.Client{Transport: &adopter{next: rt}, CheckRedirect: keepRedirects})
-	o := s.client.Options()
-	s.getter = newGetter(ctx, o, set.bucket, s.keys, rt)
-	s.endpoint = aws.ToString(o.BaseEndpoint)
-	if s.customerKey != nil && !keepsSecrets(s.endpoint) {
+	b.client = b.newClient(awsConfig, set, &http.Client{Transport: &adopter{next: rt}, CheckRedirect: objhttp.KeepRedirects})
+	o := b.client.Options()
+	b.getter = newGetter(ctx, o, set.bucket, b.keys, rt)
+	b.Endpoint = aws.ToString(o.BaseEndpoint)
+	if b.customerKey != nil && !objhttp.KeepsSecrets(b.Endpoint) {
 		return nil, errs.E(errs.Invalid, "open under-store", cfg.URI,
-			fmt.Errorf("an SSE-C key is sent over https only, not to %s", s.endpoint))
+			fmt.Errorf("an SSE-C key is sent over https only, not to %s", b.Endpoint))
 	}
-	if s.endpoint == "" {
-		s.endpoint = "AWS in region " + o.Region
+	if b.Endpoint == "" {
+		b.Endpoint = "AWS in region " + o.Region
 	}
-	return s, nil
+	b.EqualParts = wantsEqualParts(b.Endpoint)
+	return &Store{files: objstore.New(shared, b), bucket: b}, nil
 }
 
 // setAccess sets what goes with each request besides the signature.
-func (s *Store) setAccess(set settings) error {
+func (b *bucket) setAccess(set settings) error {
 	if set.requesterPays {
-		s.payer = types.RequestPayerRequester
+		b.payer = types.RequestPayerRequester
 	}
 	k, err := set.loadCustomerKey()
 	if k != nil {
-		s.customerKey = &customerKeys{load: set.loadCustomerKey, now: time.Now, held: k, loaded: time.Now()}
+		b.customerKey = &customerKeys{load: set.loadCustomerKey, now: time.Now, held: k, loaded: time.Now()}
 	}
 	return err
 }
@@ -186,13 +185,13 @@ func loadConfig(ctx context.Context, set settings) (aws.Config, error) {
 	return config.LoadDefaultConfig(ctx, opts...)
 }
 
-func (s *Store) newClient(awsConfig aws.Config, set settings, client *http.Client) *s3.Client {
+func (b *bucket) newClient(awsConfig aws.Config, set settings, client *http.Client) *s3.Client {
 	return s3.NewFromConfig(awsConfig, func(o *s3.Options) {
 		o.HTTPClient = client
 		o.HTTPSignerV4 = newSigner()
 		o.Credentials = aws.AnonymousCredentials{}
-		if s.keys != nil {
-			o.Credentials = s.keys
+		if b.keys != nil {
+			o.Credentials = b.keys
 		}
 		if set.endpoint != "" {
 			o.BaseEndpoint = aws.String(set.endpoint)
@@ -208,12 +207,12 @@ func (s *Store) newClient(awsConfig aws.Config, set settings, client *http.Clien
 		o.ResponseChecksumValidation = aws.ResponseChecksumValidationWhenRequired
 		o.RequestChecksumCalculation = aws.RequestChecksumCalculationWhenRequired
 		o.DisableLogOutputChecksumValidationSkipped = true
-		o.Retryer = newRetryer(func(attempt int, err error) (time.Duration, error) { return s.pause(attempt, err) })
-		if s.limiter != nil {
-			o.APIOptions = append(o.APIOptions, limitAttempts(s.limiter))
+		o.Retryer = newRetryer(func(attempt int, err error) (time.Duration, error) { return b.Pause(attempt, err) })
+		if b.Limiter != nil {
+			o.APIOptions = append(o.APIOptions, limitAttempts(b.Limiter))
 		}
-		if s.keys != nil {
-			o.APIOptions = append(o.APIOptions, s.keys.signAnew)
+		if b.keys != nil {
+			o.APIOptions = append(o.APIOptions, b.keys.signAnew)
 		}
 	})
 }
@@ -238,53 +237,38 @@ func limitAttempts(limiter *ufslimit.Limiter) func(*middleware.Stack) error {
 
 // Ready returns when there are keys to sign with; see ufs.Ready.
 func (s *Store) Ready(ctx context.Context) error {
-	if s.keys == nil {
+	b := s.bucket
+	if b.keys == nil {
 		return nil
 	}
-	if _, err := s.keys.take(ctx); err != nil {
-		return s.fail(ctx, "open under-store", "", err)
+	if _, err := b.keys.take(ctx); err != nil {
+		return b.Fail("open under-store", "", b.fail(ctx, err))
 	}
 	return nil
 }
 
 // Locations names a path by the endpoint that is in effect; see ufs.Locations.
 func (s *Store) Locations(path string) []string {
-	server := strings.ToLower(strings.TrimRight(aws.ToString(s.client.Options().BaseEndpoint), "/"))
-	return []string{strings.TrimSuffix("/"+url.PathEscape(server)+"@"+s.bucket+"/"+s.key(path), "/")}
+	b := s.bucket
+	server := strings.ToLower(strings.TrimRight(aws.ToString(b.client.Options().BaseEndpoint), "/"))
+	return []string{strings.TrimSuffix("/"+url.PathEscape(server)+"@"+b.name+"/"+b.Key(path), "/")}
+}
+
+// CheckOrder refuses a directory bucket by its name, and any other by its first keys; see ufs.CheckOrder.
+func (s *Store) CheckOrder(ctx context.Context) error {
+	if name := s.bucket.name; strings.HasSuffix(name, "--x-s3") || strings.HasSuffix(name, "--xa-s3") { // the latter is an access point of one
+		return objstore.Unordered()
+	}
+	return s.files.CheckOrder(ctx)
 }
 
 // Close closes the idle connections.
 func (s *Store) Close() error {
-	if s.keys != nil {
-		s.keys.close()
+	b := s.bucket
+	if b.keys != nil {
+		b.keys.close()
 	}
-	s.transport.CloseIdleConnections()
-	s.sender.slow.CloseIdleConnections()
+	b.transport.CloseIdleConnections()
+	b.sender.slow.CloseIdleConnections()
 	return nil
-}
-
-// key returns the key of a file.
-func (s *Store) key(path string) string { return s.prefix + path }
-
-// dirKey returns what the keys below path start with.
-func (s *Store) dirKey(path string) string {
-	if path == "" {
-		return s.prefix
-	}
-	return s.prefix + path + "/"
-}
-
-// name returns the URI of path, for messages.
-func (s *Store) name(path string) string {
-	if path == "" {
-		return s.uri
-	}
-	return s.uri + "/" + path
-}
-
-func (s *Store) checkPath(op, path string) error {
-	if ufs.ValidPath(path) {
-		return nil
-	}
-	return errs.E(errs.Invalid, op, s.name(path), backend.ErrPath)
 }

@@ -9,7 +9,9 @@ import (
 
 	"millrace/block"
 	"millrace/internal/errs"
+	"millrace/internal/ufskind"
 	"millrace/ufs"
+	"millrace/ufs/internal/objstore"
 )
 
 const (
@@ -26,22 +28,22 @@ func probeContent(checksum checksum) content {
 // trial is a hidden object on which requests are tried out. Nobody else knows its name,
 // so that requests without conditions do no harm.
 type trial struct {
-	store     *Store
-	path      string
+	bucket    *bucket
+	key       string
 	tag       string   // ufs.Absent while there is no object
 	checksum  checksum // that it is sent with
 	encrypted bool
 	vendor    vendor
 }
 
-func (s *Store) newTrial(checksum checksum) *trial {
-	return &trial{store: s, path: ufs.TempPrefix + rand.Text(), checksum: checksum}
+func (b *bucket) newTrial(checksum checksum) *trial {
+	return &trial{bucket: b, key: b.Key(ufs.TempPrefix + rand.Text()), checksum: checksum}
 }
 
 // onTrial returns a lazy probe that needs a trial object.
-func (s *Store) onTrial(probe func(*trial, context.Context) (abilities, error)) *lazyProbe {
+func (b *bucket) onTrial(probe func(*trial, context.Context) (abilities, error)) *lazyProbe {
 	return newLazyProbe(func(ctx context.Context) (abilities, error) {
-		t := s.newTrial(trailing)
+		t := b.newTrial(trailing)
 		if err := t.create(ctx); err != nil {
 			return abilities{}, err
 		}
@@ -54,7 +56,7 @@ func (s *Store) onTrial(probe func(*trial, context.Context) (abilities, error)) 
 
 // create makes the object, with the best checksum that the server understands.
 func (t *trial) create(ctx context.Context) error {
-	err := t.put(ctx, ignored.condition("", ufs.Absent)) // a bucket's policy may insist on it
+	err := t.put(ctx, headerOf("", objstore.Ignored.Condition(ufs.Absent))) // a bucket's policy may insist on it
 	if isRefusal(err) {
 		err = t.put(ctx, nil)
 	}
@@ -63,7 +65,7 @@ func (t *trial) create(ctx context.Context) error {
 	}
 	// A server that knows no trailers may reject the signature. To go without any checksum
 	// takes a plainer answer than that.
-	if verdict, _ := supportOf(err); t.checksum.framed() && isRefusal(err) || t.checksum == leading && verdict == refused {
+	if verdict, _ := supportOf(err); t.checksum.framed() && isRefusal(err) || t.checksum == leading && verdict == objstore.Refused {
 		t.checksum = t.checksum.lesser()
 		return t.create(ctx)
 	}
@@ -85,12 +87,12 @@ func (t *trial) createSource(ctx context.Context) error {
 // inspect learns the tag, and reports whether the object is as it was sent: a server may take
 // the frames of a checksum, or their header, for the object's.
 func (t *trial) inspect(ctx context.Context) (intact bool, err error) {
-	info, headers, err := t.store.describe(ctx, t.path)
+	info, err := t.bucket.Head(ctx, t.key, objstore.HeadOptions{})
 	if err != nil {
 		return false, err
 	}
-	t.tag, t.encrypted, t.vendor = info.Tag, headers.Get(sseHeader) != "", vendorOf(headers)
-	return info.Size == probeSize && !strings.Contains(headers.Get(encodingHeader), chunkedEncoding), nil
+	t.tag, t.encrypted, t.vendor = info.Tag(), info.Header.Get(objstore.SSEHeader) != "", vendorOf(info.Header)
+	return info.Size == probeSize && !strings.Contains(info.Header.Get(encodingHeader), chunkedEncoding), nil
 }
 
 // verify fails unless the object is as it was sent.
@@ -103,10 +105,10 @@ func (t *trial) verify(ctx context.Context) error {
 }
 
 func (t *trial) remove(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupTimeout)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), objstore.CleanupTimeout)
 	defer cancel()
 	t.tag = ufs.Absent
-	return t.store.repeat(ctx, func() error { return t.store.deleteObject(ctx, t.path, nil) }, nil)
+	return t.bucket.repeat(ctx, func() error { return t.bucket.deleteObject(ctx, t.key, nil) }, nil)
 }
 
 // discard removes the object if there is one. Sweep finds what is left.
@@ -116,11 +118,18 @@ func (t *trial) discard(ctx context.Context) {
 	}
 }
 
+// abort ends an upload, also when ctx has ended. Sweep finds what is left.
+func (t *trial) abort(ctx context.Context, u objstore.Upload) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), objstore.CleanupTimeout)
+	defer cancel()
+	_ = t.bucket.Abort(ctx, u)
+}
+
 // replace makes attempts of a request that writes the object, and keeps its new tag.
-func (t *trial) replace(ctx context.Context, send func() (written, error)) error {
-	err := t.store.repeat(ctx, func() error {
+func (t *trial) replace(ctx context.Context, send func() (objstore.Written, error)) error {
+	err := t.bucket.repeat(ctx, func() error {
 		w, err := send()
-		if tag, strong := strongTag(w.etag); strong {
+		if tag, strong := objstore.StrongTag(w.ETag); strong {
 			t.tag = tag
 		} else if err == nil {
 			return t.confirm(ctx)
@@ -128,7 +137,7 @@ func (t *trial) replace(ctx context.Context, send func() (written, error)) error
 		return err
 	}, func() (bool, error) {
 		before := t.tag
-		if _, err := t.inspect(ctx); !isNoFile(err) && !errors.Is(err, errs.Permission) {
+		if _, err := t.inspect(ctx); !objstore.IsNoFile(err) && !errors.Is(err, errs.Permission) {
 			return t.tag != before, err
 		}
 		return false, nil
@@ -143,49 +152,51 @@ func (t *trial) replace(ctx context.Context, send func() (written, error)) error
 func (t *trial) confirm(ctx context.Context) error {
 	before := t.tag
 	_, err := t.inspect(ctx)
-	if isNoFile(err) || err == nil && t.tag == before && !strings.HasPrefix(t.tag, tagTime) {
-		return errNoResult
+	if objstore.IsNoFile(err) || err == nil && t.tag == before && !strings.HasPrefix(t.tag, ufskind.WeakTag) {
+		return objstore.ErrNoResult
 	}
 	return err
 }
 
 // put replaces the object by a PUT.
 func (t *trial) put(ctx context.Context, conditions http.Header) error {
-	return t.replace(ctx, func() (written, error) {
-		return t.store.putObject(ctx, t.path, probeContent(t.checksum), t.store.policy, conditions)
+	return t.replace(ctx, func() (objstore.Written, error) {
+		return t.bucket.putObject(ctx, t.key, probeContent(t.checksum), t.bucket.Policy, conditions)
 	})
 }
 
 // upload replaces the object by an upload of one part.
 func (t *trial) upload(ctx context.Context, conditions http.Header) error {
-	return t.uploadBy(ctx, conditions, func(u ufs.Upload) (string, error) { return t.sendPart(ctx, u) })
+	return t.uploadBy(ctx, conditions, func(u objstore.Upload) (string, error) { return t.sendPart(ctx, u) })
 }
 
-func (t *trial) sendPart(ctx context.Context, u ufs.Upload) (string, error) {
-	return t.store.sendPart(ctx, u, 1, probeContent(t.checksum))
+func (t *trial) sendPart(ctx context.Context, u objstore.Upload) (string, error) {
+	return t.bucket.sendPart(ctx, u, 1, probeContent(t.checksum))
 }
 
 // uploadBy is upload with the part whose receipt fill returns.
-func (t *trial) uploadBy(ctx context.Context, conditions http.Header, fill func(ufs.Upload) (string, error)) error {
-	s := t.store
-	u, err := s.begin(ctx, ufs.Draft{Path: t.path}, s.policy)
+func (t *trial) uploadBy(ctx context.Context, conditions http.Header, fill func(objstore.Upload) (string, error)) error {
+	b := t.bucket
+	u, err := b.begin(ctx, t.key, b.Policy)
 	if err != nil {
 		return err
 	}
 	receipt, err := fill(u)
 	if err == nil {
-		err = t.replace(ctx, func() (written, error) { return s.completeUpload(ctx, u, []string{receipt}, probeSize, conditions) })
+		err = t.replace(ctx, func() (objstore.Written, error) {
+			return b.completeUpload(ctx, u, []string{receipt}, probeSize, conditions)
+		})
 	}
 	if err != nil {
-		s.discard(ctx, u)
+		t.abort(ctx, u)
 	}
 	return err
 }
 
 // copyPart copies the object into the first part of u.
-func (t *trial) copyPart(ctx context.Context, u ufs.Upload, conditions http.Header) error {
-	return t.store.repeat(ctx, func() error {
-		_, err := t.store.uploadPartCopy(ctx, u, 1, ufs.Object{Path: t.path, Length: probeSize}, block.Extent{Length: probeSize}, conditions)
+func (t *trial) copyPart(ctx context.Context, u objstore.Upload, conditions http.Header) error {
+	return t.bucket.repeat(ctx, func() error {
+		_, err := t.bucket.uploadPartCopy(ctx, u, 1, objstore.Object{Key: t.key, Size: probeSize}, block.Extent{Length: probeSize}, conditions)
 		return err
 	}, nil)
 }

@@ -22,6 +22,7 @@ import (
 	"millrace/internal/errs"
 	"millrace/internal/testenv"
 	"millrace/ufs"
+	"millrace/ufs/internal/objstore"
 	"millrace/ufs/ufstest"
 )
 
@@ -88,8 +89,8 @@ func TestWriteInParts(t *testing.T) {
 
 func TestWriteKeepsHeaders(t *testing.T) {
 	p := newProxied(t, testenv.StartS3(t), nil)
-	p.store.wholeLimit = minPart
-	p.store.copies.can, p.store.copies.known = abilities{absent: honored, match: honored, source: honored}, true // as on Amazon
+	p.store.bucket.WholeLimit = minPart
+	p.store.bucket.probes[objstore.Copies].can, p.store.bucket.probes[objstore.Copies].known = abilities{Abilities: objstore.Exact()}, true // as on Amazon
 	for size, copies := range map[int]int{10: 1, minPart + 1: 2} {
 		d, data := ufstest.NewDraft("from"), ufstest.Text(1, size)
 		d.Headers = map[string]string{"content-type": "text/csv", "content-encoding": "br", "cache-control": "no-cache", "x-amz-meta-a": "b c"}
@@ -113,7 +114,7 @@ func TestWriteKeepsHeaders(t *testing.T) {
 		appended := ufstest.NewDraft(to.Path)
 		appended.Amends = true
 		p.Write(t, appended, moved.Tag, data+"more")
-		_, headers, err := p.store.describe(t.Context(), to.Path)
+		headers, err := p.headers(t, to.Path)
 		for name, want := range d.Headers {
 			if got := headers.Get(name); got != want {
 				t.Errorf("%d bytes: %s is %q (%v), want %q", size, name, got, err, want)
@@ -130,7 +131,7 @@ func TestWriteRequests(t *testing.T) {
 	_, err := p.Probe(t.Context())
 	ufstest.Must(t, err)
 	p.wantLeft(t, 0, 0)
-	if got := p.store.uploads.can.checksum; !got.framed() {
+	if got := p.store.bucket.probes[objstore.Uploads].can.checksum; !got.framed() {
 		t.Errorf("parts are read twice, or have no checksum: %d", got)
 	}
 	var mu sync.Mutex
@@ -176,7 +177,7 @@ func TestWriteRequests(t *testing.T) {
 	mu.Unlock()
 	want("get match pays key", "head pays key", "put absent pays key", "delete match pays")
 
-	info = p.Create(t, "a/b/large", ufstest.Text(1, maxCopyByPut+1))
+	info = p.Create(t, "a/b/large", ufstest.Text(1, objstore.MaxCopyByPut+1))
 	want("put absent pays key")
 	_, err = p.Rename(t.Context(), info, ufstest.NewDraft("a/b/h"), ufs.Absent)
 	ufstest.Must(t, err)
@@ -192,7 +193,7 @@ func testSweep(t *testing.T, kind string, server *testenv.S3) {
 	}{"": {7 * 24 * time.Hour, 3}, "72h": {72 * time.Hour, 4}, "0": {1000 * time.Hour, 0}} {
 		p := newProxied(t, server, map[string]string{optAbortAfter: option})
 		if kind != "SeaweedFS" { // which has no second page of uploads
-			p.store.pageSize = 2
+			p.store.bucket.PageSize = 2
 		}
 		for _, path := range []string{"a+b", "dir/100%41", "z z"} {
 			p.part(t, p.begin(t, path), 1, "ours")
@@ -201,7 +202,7 @@ func testSweep(t *testing.T, kind string, server *testenv.S3) {
 			u, err := server.Client().CreateMultipartUpload(t.Context(), &s3.CreateMultipartUploadInput{Bucket: &p.bucket.Name, Key: &key})
 			ufstest.Must(t, err)
 			_, err = server.Client().UploadPart(t.Context(), &s3.UploadPartInput{
-				Bucket: &p.bucket.Name, Key: &key, UploadId: u.UploadId, PartNumber: new(int32(maxParts)), Body: strings.NewReader("rows"),
+				Bucket: &p.bucket.Name, Key: &key, UploadId: u.UploadId, PartNumber: new(int32(objstore.MaxParts)), Body: strings.NewReader("rows"),
 			})
 			ufstest.Must(t, err)
 		}
@@ -211,7 +212,7 @@ func testSweep(t *testing.T, kind string, server *testenv.S3) {
 		})
 		for i, want := range []int{0, tc.swept} {
 			now := time.Now().Add(tc.after + time.Duration(2*i-1)*time.Hour)
-			p.store.now = func() time.Time { return now }
+			p.store.bucket.Now = func() time.Time { return now }
 			if n, err := p.store.Sweep(t.Context()); err != nil || n != want {
 				t.Errorf("%s=%s at %s: Sweep = %d, %v; want %d", optAbortAfter, option, now, n, err, want)
 			}
@@ -222,7 +223,9 @@ func testSweep(t *testing.T, kind string, server *testenv.S3) {
 
 func TestWriteOptions(t *testing.T) {
 	for _, o := range [][2]string{{optAbortAfter, "-1h"}, {optAbortAfter, "soon"}, {ufs.OptionAttributes, "lax"}} {
-		if _, err := parse(ufs.Config{URI: "s3://b", Options: map[string]string{o[0]: o[1]}}); !errors.Is(err, errs.Invalid) {
+		options := setKeys(t, "http://127.0.0.1:1")
+		options[o[0]] = o[1]
+		if _, err := open(t.Context(), ufs.Config{URI: "s3://b", Options: options}); !errors.Is(err, errs.Invalid) {
 			t.Errorf("%s: %v", o, err)
 		}
 	}
@@ -290,7 +293,7 @@ func (r restOf) Read([]byte) (int, error) {
 func TestAnswerOvertakesTheSender(t *testing.T) {
 	p := newProxied(t, testenv.StartS3(t), nil)
 	u := p.begin(t, "f")
-	p.store.guard.next = lateSender{p.store.guard.next, "<Error><Code>InvalidPart</Code></Error>"}
+	p.store.bucket.guard.Next = lateSender{p.store.bucket.guard.Next, "<Error><Code>InvalidPart</Code></Error>"}
 	if _, err := p.store.Complete(t.Context(), u, ufs.Absent, []string{"tag"}, 1); !errors.Is(err, ufs.ErrUploadLost) {
 		t.Error(err)
 	}

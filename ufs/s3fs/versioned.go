@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"millrace/internal/errs"
+	"millrace/ufs/internal/objstore"
 )
 
 // In a bucket that has or had versioning, MinIO lists a common prefix for as long as any
@@ -35,34 +36,34 @@ type versioning struct {
 }
 
 // mayListDeleted reports whether common prefixes of p may have no object below them.
-func (s *Store) mayListDeleted(ctx context.Context, p *page) (bool, error) {
-	if p.vendor != minIO || len(p.prefixes) == 0 {
+func (b *bucket) mayListDeleted(ctx context.Context, p *page) (bool, error) {
+	if p.vendor != minIO || len(p.Prefixes) == 0 {
 		return false, nil
 	}
-	now := s.now()
-	if v := s.versioning.Load(); v != nil && (v.on || now.Sub(v.asked) < unversionedTTL) {
+	now := b.Now()
+	if v := b.versioning.Load(); v != nil && (v.on || now.Sub(v.asked) < unversionedTTL) {
 		return v.on, nil
 	}
-	on, err := s.hasVersions(ctx)
-	if err != nil && !s.refuses(ctx, err) {
+	on, err := b.hasVersions(ctx)
+	if err != nil && !b.refuses(ctx, err) {
 		return false, err
 	}
 	on = on || err != nil
-	s.versioning.Store(&versioning{on: on, asked: now})
+	b.versioning.Store(&versioning{on: on, asked: now})
 	return on, nil
 }
 
 // hasVersions asks for the bucket's versioning. Keys that may not do so, but may list, decide
 // by the first page of versions.
-func (s *Store) hasVersions(ctx context.Context) (bool, error) {
-	config, err := s.client.GetBucketVersioning(ctx, &s3.GetBucketVersioningInput{Bucket: &s.bucket})
+func (b *bucket) hasVersions(ctx context.Context) (bool, error) {
+	config, err := b.client.GetBucketVersioning(ctx, &s3.GetBucketVersioningInput{Bucket: &b.name})
 	if err == nil {
 		return config.Status != "", nil
 	}
-	if !s.refuses(ctx, err) {
+	if !b.refuses(ctx, err) {
 		return false, err
 	}
-	out, err := s.client.ListObjectVersions(ctx, &s3.ListObjectVersionsInput{Bucket: &s.bucket, Prefix: &s.prefix, EncodingType: types.EncodingTypeUrl})
+	out, err := b.client.ListObjectVersions(ctx, &s3.ListObjectVersionsInput{Bucket: &b.name, Prefix: &b.Prefix, EncodingType: types.EncodingTypeUrl})
 	if err != nil {
 		return false, err
 	}
@@ -73,35 +74,34 @@ func (s *Store) hasVersions(ctx context.Context) (bool, error) {
 }
 
 // refuses reports whether an error of the SDK says that the request is not allowed or not known.
-func (s *Store) refuses(ctx context.Context, raw error) bool {
+func (b *bucket) refuses(ctx context.Context, raw error) bool {
 	status, _ := statusOf(raw)
-	return status == http.StatusNotImplemented || errors.Is(s.fail(ctx, "list", "", raw), errs.Permission)
+	return status == http.StatusNotImplemented || errors.Is(b.fail(ctx, raw), errs.Permission)
 }
 
 // dropDeleted takes the common prefixes without objects out of p, a page of the keys that
 // begin with prefix.
-func (s *Store) dropDeleted(ctx context.Context, prefix string, p *page) error {
-	if may, err := s.mayListDeleted(ctx, p); !may {
+func (b *bucket) dropDeleted(ctx context.Context, prefix string, p *page) error {
+	if may, err := b.mayListDeleted(ctx, p); !may {
 		return err
 	}
 	// One page without a delimiter decides on all prefixes up to its last key.
-	in := s.listInput(prefix, "", s.pageSize)
-	in.StartAfter = aws.String(strings.TrimSuffix(p.prefixes[0], "/"))
-	flat := &page{more: true}
-	if len(p.prefixes) > 1 {
-		if first, err := s.listNames(ctx, in); err == nil {
+	in := b.listInput(objstore.Query{Prefix: prefix, After: strings.TrimSuffix(p.Prefixes[0], "/"), Most: b.PageSize})
+	flat := &page{Page: objstore.Page{More: true}}
+	if len(p.Prefixes) > 1 {
+		if first, err := b.listNames(ctx, in); err == nil {
 			flat = first
-		} else if !s.refuses(ctx, err) {
+		} else if !b.refuses(ctx, err) {
 			return err
 		}
 	}
 	g, ctx := errgroup.WithContext(ctx)
 	g.SetLimit(prefixesAtOnce)
-	for dir := range p.dirs {
+	for dir := range p.Dirs {
 		g.Go(func() (err error) {
-			found, known := flat.holds(*dir)
+			found, known := flat.Holds(*dir)
 			if !known {
-				found, err = s.hasObjects(ctx, *dir)
+				found, err = b.hasObjects(ctx, *dir)
 			}
 			if !found {
 				*dir = ""
@@ -110,16 +110,32 @@ func (s *Store) dropDeleted(ctx context.Context, prefix string, p *page) error {
 		})
 	}
 	err := g.Wait()
-	p.prefixes = slices.DeleteFunc(p.prefixes, func(dir string) bool { return dir == "" })
+	p.Prefixes = slices.DeleteFunc(p.Prefixes, func(dir string) bool { return dir == "" })
 	return err
 }
 
 // hasObjects reports whether an object lies below a common prefix. With keys that may
 // list only with a delimiter, the prefix is believed.
-func (s *Store) hasObjects(ctx context.Context, prefix string) (bool, error) {
-	p, err := s.firstKey(ctx, prefix, "")
-	if err != nil && s.refuses(ctx, err) {
+func (b *bucket) hasObjects(ctx context.Context, prefix string) (bool, error) {
+	found, err := objstore.HasKeys(ctx, b, prefix, false)
+	if errors.Is(err, errs.Permission) || errors.Is(err, errs.Unsupported) {
 		return true, nil
 	}
-	return err == nil && len(p.objects) > 0, err
+	return found, err
+}
+
+// listAny asks for a page that tells whether there is an entry.
+func (b *bucket) listAny(ctx context.Context, in *s3.ListObjectsV2Input) (*page, error) {
+	p, err := b.listPage(ctx, in)
+	if err != nil || len(p.Objects) > 0 || in.Delimiter == nil || *in.Prefix == b.Prefix {
+		return p, err
+	}
+	if may, err := b.mayListDeleted(ctx, p); !may {
+		return p, err
+	}
+	found, err := b.hasObjects(ctx, *in.Prefix)
+	if !found {
+		p.Prefixes, p.More = nil, false
+	}
+	return p, err
 }

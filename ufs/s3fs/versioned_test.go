@@ -64,10 +64,10 @@ func TestPrefixesOfDeletedObjectsAreNoDirectories(t *testing.T) {
 	} {
 		b.versioned = true
 		s := b.open(t, "a/deleted", "b/s/t/deleted", "c/a/deleted", "c/b/deleted", "c/z/1", "c/z/2", "c/z/3", "d/deleted", "e/1", "f/s/deleted", "g")
-		for _, s.pageSize = range []int32{1, 2, 3, 1000} {
+		for _, s.bucket.PageSize = range []int32{1, 2, 3, 1000} {
 			for dir, want := range map[string][]string{"": {"c/", "e/", "g"}, "c": {"c/z/"}} {
 				if diff := cmp.Diff(want, collectAll(t, s, dir, ufs.ListOptions{})); diff != "" {
-					t.Errorf("%s, pages of %d: List(%q): %s", name, s.pageSize, dir, diff)
+					t.Errorf("%s, pages of %d: List(%q): %s", name, s.bucket.PageSize, dir, diff)
 				}
 			}
 		}
@@ -78,7 +78,7 @@ func TestPrefixesOfDeletedObjectsAreNoDirectories(t *testing.T) {
 				t.Errorf("%s: %s: Stat says %v and List %v, want %v", name, dir, statErr, listErr, want)
 			}
 		}
-		s.writable = true
+		s.bucket.Writable = true
 		for dir, want := range map[string]error{"b": errs.NotFound, "c": errs.NotEmpty} {
 			if err := s.Remove(t.Context(), ufs.Info{Path: dir, Type: ufs.Dir}, false); !errors.Is(err, want) {
 				t.Errorf("%s: Remove(%q) = %v, want %v", name, dir, err, want)

@@ -19,45 +19,41 @@ import (
 
 	"millrace/internal/errs"
 	"millrace/ufs"
+	"millrace/ufs/internal/objstore"
 )
 
 // nullVersion is the ID of an object that was stored while its bucket kept no versions.
 const nullVersion = "null"
 
-func versionID(obj ufs.Object) *string {
-	if obj.VersionID == "" {
-		return nil
-	}
-	return &obj.VersionID
-}
-
 // CheckVersions implements ufs.Versioner. A bucket whose versioning is suspended overwrites objects.
 func (s *Store) CheckVersions(ctx context.Context) error {
-	config, err := s.client.GetBucketVersioning(ctx, &s3.GetBucketVersioningInput{Bucket: &s.bucket})
+	b := s.bucket
+	config, err := b.client.GetBucketVersioning(ctx, &s3.GetBucketVersioningInput{Bucket: &b.name})
 	if err == nil && config.Status != types.BucketVersioningStatusEnabled {
 		return errs.Errorf(errs.Unsupported, "the bucket keeps no versions")
 	} else if err == nil {
-		in := s.versionsInput(s.prefix)
+		in := b.versionsInput(b.Prefix)
 		in.MaxKeys = aws.Int32(1)
-		_, err = s.client.ListObjectVersions(ctx, in)
+		_, err = b.client.ListObjectVersions(ctx, in)
 	}
-	if err != nil && s.refuses(ctx, err) {
+	if err != nil && b.refuses(ctx, err) {
 		return errs.Errorf(errs.Permission, "the server refuses GetBucketVersioning or ListObjectVersions")
 	} else if err != nil {
-		return s.fail(ctx, "list the versions of", "", err)
+		return b.Fail("list the versions of", "", b.fail(ctx, err))
 	}
 	return nil
 }
 
-func (s *Store) versionsInput(prefix string) *s3.ListObjectVersionsInput {
-	return &s3.ListObjectVersionsInput{Bucket: &s.bucket, Prefix: &prefix, EncodingType: types.EncodingTypeUrl, RequestPayer: s.payer}
+func (b *bucket) versionsInput(prefix string) *s3.ListObjectVersionsInput {
+	return &s3.ListObjectVersionsInput{Bucket: &b.name, Prefix: &prefix, EncodingType: types.EncodingTypeUrl, RequestPayer: b.payer}
 }
 
 // VersionIDs implements ufs.Versioner. The ordinary listing decides what is a file, and the listing
 // of versions runs beside it. What that lacks, or spells in another way, costs a HEAD.
 func (s *Store) VersionIDs(ctx context.Context, path string) func(ufs.Info) (ufs.Object, error) {
-	l := &versionList{store: s, next: s.versionsInput(s.dirKey(path))}
-	excluded := sync.OnceValues(func() ([]*regexp.Regexp, error) { return s.excludedPrefixes(ctx) })
+	b := s.bucket
+	l := &versionList{bucket: b, next: b.versionsInput(b.DirKey(path))}
+	excluded := sync.OnceValues(func() ([]*regexp.Regexp, error) { return b.excludedPrefixes(ctx) })
 	return func(file ufs.Info) (ufs.Object, error) {
 		obj, err := l.object(ctx, file, file.Path != path)
 		if err != nil || obj.VersionID != nullVersion {
@@ -65,7 +61,7 @@ func (s *Store) VersionIDs(ctx context.Context, path string) func(ufs.Info) (ufs
 		}
 		// An object from before the versioning is kept when it is replaced, unless its key is excluded.
 		prefixes, err := excluded()
-		if slices.ContainsFunc(prefixes, func(p *regexp.Regexp) bool { return p.MatchString(s.key(obj.Path)) }) {
+		if slices.ContainsFunc(prefixes, func(p *regexp.Regexp) bool { return p.MatchString(b.Key(obj.Path)) }) {
 			err = errs.Errorf(errs.Unsupported, "it has no version, since the bucket excludes its prefix from versioning").WithHint("use --copy")
 		}
 		return obj, err
@@ -74,11 +70,11 @@ func (s *Store) VersionIDs(ctx context.Context, path string) func(ufs.Info) (ufs
 
 // excludedPrefixes returns the keys that MinIO overwrites although the bucket's versioning is
 // enabled. The SDK does not know this part of the configuration.
-func (s *Store) excludedPrefixes(ctx context.Context) (all []*regexp.Regexp, _ error) {
+func (b *bucket) excludedPrefixes(ctx context.Context) (all []*regexp.Regexp, _ error) {
 	var config struct {
 		Prefixes []string `xml:"ExcludedPrefixes>Prefix"`
 	}
-	_, err := s.client.GetBucketVersioning(ctx, &s3.GetBucketVersioningInput{Bucket: &s.bucket}, func(o *s3.Options) {
+	_, err := b.client.GetBucketVersioning(ctx, &s3.GetBucketVersioningInput{Bucket: &b.name}, func(o *s3.Options) {
 		next := o.HTTPClient
 		o.HTTPClient = smithyhttp.ClientDoFunc(func(r *http.Request) (*http.Response, error) {
 			resp, err := next.Do(r)
@@ -92,13 +88,13 @@ func (s *Store) excludedPrefixes(ctx context.Context) (all []*regexp.Regexp, _ e
 		})
 	})
 	if err != nil {
-		return nil, s.fail(ctx, "read the versioning of", "", err)
+		return nil, b.Fail("read the versioning of", "", b.fail(ctx, err))
 	}
 	wildcards := strings.NewReplacer(`\\`, `\\`, `\*`, ".*", `\?`, ".")
 	for _, prefix := range config.Prefixes {
 		pattern, err := regexp.Compile("(?s)^" + wildcards.Replace(regexp.QuoteMeta(prefix)))
 		if err != nil {
-			return nil, errs.Wrap(err, "read the versioning of", s.uri)
+			return nil, errs.Wrap(err, "read the versioning of", b.URI)
 		}
 		all = append(all, pattern)
 	}
@@ -107,9 +103,9 @@ func (s *Store) excludedPrefixes(ctx context.Context) (all []*regexp.Regexp, _ e
 
 // versionList reads the versions below a prefix: by key, and the newest first.
 type versionList struct {
-	store *Store
-	page  []types.ObjectVersion
-	next  *s3.ListObjectVersionsInput // nil after the last page
+	bucket *bucket
+	page   []types.ObjectVersion
+	next   *s3.ListObjectVersionsInput // nil after the last page
 }
 
 // object returns a file with its version ID. listed says that it is below the prefix.
@@ -120,24 +116,27 @@ func (l *versionList) object(ctx context.Context, file ufs.Info, listed bool) (o
 	if obj.VersionID != "" || err != nil {
 		return obj, err
 	}
-	now, headers, err := l.store.describe(ctx, file.Path)
-	return ufs.Object{Path: file.Path, Tag: now.Tag, Length: now.Size, VersionID: cmp.Or(headers.Get("X-Amz-Version-Id"), nullVersion)}, err
+	now, err := l.bucket.Head(ctx, l.bucket.Key(file.Path), objstore.HeadOptions{})
+	if err != nil {
+		return obj, l.bucket.Fail("stat", file.Path, err)
+	}
+	return ufs.Object{Path: file.Path, Tag: now.Tag(), Length: now.Size, VersionID: cmp.Or(now.Header.Get("X-Amz-Version-Id"), nullVersion)}, nil
 }
 
 // find skips to the newest version of a key that has a tag; "" if there is none.
 func (l *versionList) find(ctx context.Context, obj ufs.Object) (string, error) {
-	for key := l.store.key(obj.Path); ; l.page = l.page[1:] {
+	for key := l.bucket.Key(obj.Path); ; l.page = l.page[1:] {
 		for len(l.page) == 0 && l.next != nil {
 			if err := l.read(ctx); err != nil {
-				return "", l.store.fail(ctx, "list the versions of", obj.Path, err)
+				return "", l.bucket.Fail("list the versions of", obj.Path, l.bucket.fail(ctx, err))
 			}
 		}
 		if len(l.page) == 0 || aws.ToString(l.page[0].Key) > key {
 			return "", nil
 		}
 		v := l.page[0]
-		found := version{etag: aws.ToString(v.ETag), modified: aws.ToTime(v.LastModified), length: aws.ToInt64(v.Size)}
-		if aws.ToString(v.Key) == key && found.tag() == obj.Tag && found.length == obj.Length {
+		found := objstore.Object{ETag: aws.ToString(v.ETag), Modified: aws.ToTime(v.LastModified), Size: aws.ToInt64(v.Size)}
+		if aws.ToString(v.Key) == key && found.Tag() == obj.Tag && found.Size == obj.Length {
 			return cmp.Or(aws.ToString(v.VersionId), nullVersion), nil
 		}
 	}
@@ -145,7 +144,7 @@ func (l *versionList) find(ctx context.Context, obj ufs.Object) (string, error) 
 
 func (l *versionList) read(ctx context.Context) error {
 	in := l.next
-	out, err := l.store.client.ListObjectVersions(ctx, in)
+	out, err := l.bucket.client.ListObjectVersions(ctx, in)
 	if err != nil {
 		return err
 	}
@@ -161,7 +160,7 @@ func (l *versionList) read(ctx context.Context) error {
 	}
 	key, id := decode(out.NextKeyMarker), out.NextVersionIdMarker
 	if moved := aws.ToString(key) != aws.ToString(in.KeyMarker) || aws.ToString(id) != aws.ToString(in.VersionIdMarker); moved && aws.ToBool(out.IsTruncated) {
-		l.next = l.store.versionsInput(*in.Prefix)
+		l.next = l.bucket.versionsInput(*in.Prefix)
 		l.next.KeyMarker, l.next.VersionIdMarker = key, id
 	}
 	return nil

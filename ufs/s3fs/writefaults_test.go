@@ -18,6 +18,7 @@ import (
 	"millrace/internal/errs"
 	"millrace/internal/testenv"
 	"millrace/ufs"
+	"millrace/ufs/internal/objstore"
 	"millrace/ufs/ufstest"
 )
 
@@ -37,7 +38,7 @@ func newProxied(t *testing.T, server *testenv.S3, more map[string]string) *proxi
 	maps.Copy(options, more)
 	p.Writing = f.Writing(t, options)
 	p.store, _ = ufs.As[*Store](p.Store)
-	p.store.pause = func(int, error) (time.Duration, error) { return 0, nil }
+	p.store.bucket.Pause = func(int, error) (time.Duration, error) { return 0, nil }
 	return p
 }
 
@@ -75,11 +76,11 @@ func (p *proxied) changes(t *testing.T) map[string]func(old ufs.Info) (ufs.Info,
 			return p.Rename(ctx, p.plant(t, "source", "new"), ufstest.NewDraft(old.Path), old.Tag)
 		},
 		"rename by parts": func(old ufs.Info) (ufs.Info, error) {
-			if _, err := p.store.puts.get(ctx); err != nil {
+			if _, err := p.store.bucket.probes[objstore.Puts].get(ctx); err != nil {
 				return ufs.Info{}, err
 			}
-			defer func(can abilities) { p.store.puts.can = can }(p.store.puts.can)
-			p.store.puts.can.absent = ignored
+			defer func(can abilities) { p.store.bucket.probes[objstore.Puts].can = can }(p.store.bucket.probes[objstore.Puts].can)
+			p.store.bucket.probes[objstore.Puts].can.Absent = objstore.Ignored
 			return p.Rename(ctx, p.plant(t, "source", "new"), ufstest.NewDraft(old.Path), old.Tag)
 		},
 		"remove": func(old ufs.Info) (ufs.Info, error) { return ufs.Info{}, p.Remove(ctx, old, true) },
@@ -89,7 +90,7 @@ func (p *proxied) changes(t *testing.T) map[string]func(old ufs.Info) (ufs.Info,
 // plant writes a file as another program does.
 func (p *proxied) plant(t *testing.T, path, data string) ufs.Info {
 	t.Helper()
-	return ufs.Info{Path: path, Type: ufs.File, Size: int64(len(data)), Tag: p.bucket.Put(t, p.store.key(path), []byte(data))}
+	return ufs.Info{Path: path, Type: ufs.File, Size: int64(len(data)), Tag: p.bucket.Put(t, p.store.bucket.Key(path), []byte(data))}
 }
 
 // wantChanged checks the outcome of one of the changes.
@@ -122,7 +123,7 @@ func TestWriteRefused(t *testing.T) {
 			old := p.plant(t, name, "old")
 			p.inject(t, 100, testenv.Fault{Status: tc.status, Code: tc.code})
 			_, err := change(old)
-			if errs.KindOf(err) != tc.want || !strings.Contains(err.Error(), tc.says) || !strings.Contains(err.Error(), p.store.name(name)) {
+			if errs.KindOf(err) != tc.want || !strings.Contains(err.Error(), tc.says) || !strings.Contains(err.Error(), p.store.bucket.Name(name)) {
 				t.Errorf("%s with %d: %v", name, tc.status, err)
 			}
 			if name == "complete" && errors.Is(err, ufs.ErrUploadLost) != (tc.status == http.StatusConflict) {
@@ -216,8 +217,8 @@ func TestWriteAfterFailedCondition(t *testing.T) {
 		answerError(w, http.StatusPreconditionFailed, "PreconditionFailed", "it exists")
 	})
 	for i := range 3 {
-		_, raw := s.putObject(t.Context(), "f", content{body: strings.NewReader("x"), size: 1}, http.Header{}, http.Header{"If-None-Match": {"*"}})
-		if err := s.failChange(t.Context(), raw); !errors.Is(err, errs.Stale) {
+		_, raw := s.bucket.putObject(t.Context(), "f", content{body: strings.NewReader("x"), size: 1}, http.Header{}, http.Header{"If-None-Match": {"*"}})
+		if err := s.bucket.failChange(t.Context(), raw); !errors.Is(err, errs.Stale) {
 			t.Errorf("write %d: %v", i, err)
 		}
 	}
@@ -298,14 +299,14 @@ func (f *flipping) Read(p []byte) (int, error) {
 
 func TestWriteOverBadLinks(t *testing.T) {
 	p, data := newProxied(t, testenv.StartS3(t), nil), ufstest.Text(1, 1<<20)
-	can, err := p.store.puts.get(t.Context())
+	can, err := p.store.bucket.probes[objstore.Puts].get(t.Context())
 	ufstest.Must(t, err)
 	for path, checksum := range map[string]checksum{"leading": leading, "trailing": unannounced} {
-		p.store.puts.can.checksum = checksum
+		p.store.bucket.probes[objstore.Puts].can.checksum = checksum
 		p.inject(t, 1, testenv.Fault{Body: func(body io.ReadCloser) io.ReadCloser { return &flipping{ReadCloser: body} }})
 		p.Want(t, p.Create(t, path, data), data)
 	}
-	p.store.puts.can = can
+	p.store.bucket.probes[objstore.Puts].can = can
 
 	// The body is read once, in large pieces, and at the pace of the link.
 	const size, rate = 64 << 20, 32 << 20
@@ -342,7 +343,7 @@ func TestWriteCutOff(t *testing.T) {
 				}
 				return testenv.Fault{Status: http.StatusPreconditionFailed}
 			})
-			p.store.puts.can.checksum = checksum
+			p.store.bucket.probes[objstore.Puts].can.checksum = checksum
 			err := p.Try(t.Context(), "f", old.Tag, ufstest.Text(1, 2*chunkSize))
 			p.proxy.Inject(nil)
 			if now, _, _ := p.Current(t.Context(), "f"); err == nil || now.Tag != old.Tag {

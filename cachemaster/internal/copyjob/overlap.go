@@ -71,7 +71,7 @@ func (o overlapCheck) overlaps(ctx context.Context, from, to namespace.Place) (b
 	fromAuthority, fromPrefix := ufskind.Split(from.Mount.URI)
 	toAuthority, toPrefix := ufskind.Split(to.Mount.URI)
 	a, b := path.Join("/", fromPrefix, from.Path), path.Join("/", toPrefix, to.Path)
-	switch bucket := ufskind.Of(to.Mount.URI).S3API; {
+	switch bucket := ufskind.Of(to.Mount.URI).Bucket; {
 	case !overlap(a, b), bucket && fromAuthority != toAuthority:
 		return false, nil
 	case !bucket && fromAuthority == toAuthority:

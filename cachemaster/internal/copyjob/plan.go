@@ -356,13 +356,13 @@ func (p *planner) yieldFile(ctx context.Context, f *File) error {
 	return err
 }
 
-// checkName refuses a new name that S3 does not allow. Some servers would take it, and then fail
+// checkName refuses a new name that object stores do not allow. Some servers would take it, and then fail
 // every listing of the copy.
 func (p *planner) checkName(key string) error {
-	if utf8.ValidString(key) || !ufskind.Of(p.to.URI).S3API {
+	if utf8.ValidString(key) || !ufskind.Of(p.to.URI).Bucket {
 		return nil
 	}
-	return errs.Errorf(errs.Invalid, "its name is not UTF-8, which S3 requires").WithHint("rename it, or leave it out with --exclude")
+	return errs.Errorf(errs.Invalid, "its name is not UTF-8, which object stores require").WithHint("rename it, or leave it out with --exclude")
 }
 
 // isBlocked reports whether the target has a directory under the name of something else. That name is

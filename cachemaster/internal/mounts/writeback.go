@@ -54,7 +54,7 @@ func (s *Service) leaveWriteBack(ctx context.Context, store ufs.Store, old fsm.M
 
 // findIndex reports whether a bucket has an attribute index that the cluster is to use from now on.
 func (s *Service) findIndex(ctx context.Context, store ufs.Store, c *fsm.AddUFS) (bool, error) {
-	if !ufskind.Of(c.URI).S3API || c.Options[ufs.OptionIndex] == ufs.IndexOff {
+	if !ufskind.Of(c.URI).Bucket || c.Options[ufs.OptionIndex] == ufs.IndexOff {
 		return false, nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, s.cfg.ProbeTimeout.Std())

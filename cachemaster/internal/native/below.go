@@ -6,7 +6,6 @@ import (
 	"errors"
 	"strings"
 	"syscall"
-	"unicode/utf8"
 
 	"millrace/api"
 	"millrace/api/wire"
@@ -191,12 +190,9 @@ func (s *survey) checkNew(key string) error {
 		return errs.Exists
 	case kind.MaxKey > 0 && len(ufs.Join(prefix, key)) > kind.MaxKey:
 		return errs.Errorf(errs.Invalid, "its key is too long: the under-store takes up to %d bytes", kind.MaxKey)
-	case kind.UTF8 && !utf8.ValidString(key):
-		return errs.Errorf(errs.Invalid, "the under-store takes only names in UTF-8").WithHint("convert the name, for example with convmv")
-	case strings.ContainsAny(key, kind.Reserved):
-		return errs.Errorf(errs.Invalid, "the under-store takes no names with any of %q", kind.Reserved)
+	default:
+		return cmp.Or(kind.CheckName(key), ufs.CheckChange(true, strings.TrimSuffix(key, "/")))
 	}
-	return ufs.CheckChange(true, strings.TrimSuffix(key, "/"))
 }
 
 // checkMoved is checkHeld, and also refuses a rename that makes a key below the directory too long.

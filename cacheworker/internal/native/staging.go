@@ -52,7 +52,7 @@ func (d *draft) size(r Request) int64 { return max(d.reach, d.baseLength(r)) }
 
 // outgrow has the draft staged if it can be, and reports whether it is.
 func (d *draft) outgrow(r Request) bool {
-	if d.staging == nil && d.size(r) >= minStaged && !r.GetHold() && ufskind.Of(r.Mount.GetUri()).S3API && d.s.space.isUploading(d.volume) {
+	if d.staging == nil && d.size(r) >= minStaged && !r.GetHold() && ufskind.Of(r.Mount.GetUri()).Bucket && d.s.space.isUploading(d.volume) {
 		d.staging, d.shortage = &staging{busy: make(chan struct{}), release: func() {}}, shortage{}
 		d.staging.life, d.staging.transfer = d.s.sender.NewTransfer(d.s.commits.Life)
 		close(d.staging.busy)

@@ -76,3 +76,15 @@ def test_what_needs_a_restart() -> None:
     assert not running.satisfies(config(environ={"AWS_SESSION_TOKEN": "new"}))
     one, two = (config(environ={"K": key}, access_key_env="K") for key in "12")
     assert not one.satisfies(two)
+
+
+def test_accounts_of_other_clouds_have_their_own_caches():
+    def of(account, key):
+        text = f"AccountName={account};AccountKey={key}==;BlobEndpoint=https://h/?sig={key}"
+        return Config.of("az://data", {}, {}, {"AZURE_STORAGE_CONNECTION_STRING": text})
+
+    first = of("one", "s3cret")
+    assert first.server == "AccountName=one;BlobEndpoint=https://h/"
+    assert not first.serves(of("two", "s3cret"))
+    assert first.serves(of("one", "rotated"))
+    assert not first.satisfies(of("one", "rotated"))

@@ -9,16 +9,18 @@ import re
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
 
-from .._kinds import IDENTIFYING, LOCATING, PATHS, WRITING
+from .._kinds import IDENTIFYING, LOCATING, PATHS, VARIABLES, WRITING
 from .servers import identity_of, server_of
+
+_NETWORK_VARIABLES = "SSL_CERT_|(?i:(https?|no)_proxy$)"
 
 # The variables by which the program reaches a server and signs in there, by scheme.
 _ACCESS_VARIABLES = {
     "s3": "AWS_(ACCESS_KEY|SECRET_|SESSION_TOKEN|ROLE_ARN|WEB_IDENTITY_|CONTAINER_|CA_BUNDLE"
     "|CONFIG_FILE|SHARED_CREDENTIALS_FILE|(DEFAULT_)?REGION|USE_|ENDPOINT_URL_STS)"
-    "|SSL_CERT_|(?i:(https?|no)_proxy$)",
+    f"|{_NETWORK_VARIABLES}",
     "hdfs": "HADOOP_CONF_DIR|HADOOP_HOME|KRB5_CONFIG",
-}
+} | {scheme: "|".join([*both, _NETWORK_VARIABLES]) for scheme, both in VARIABLES.items()}
 
 
 @dataclass(frozen=True)

@@ -9,6 +9,8 @@ from collections.abc import Mapping
 from pathlib import Path
 from xml.etree import ElementTree
 
+from .._kinds import LOCATING, VARIABLES
+
 
 def server_of(uri: str, options: Mapping[str, str], environ: Mapping[str, str]) -> str:
     """Return the endpoint, AWS partition or NameNodes of a URI; "" for a directory."""
@@ -17,7 +19,20 @@ def server_of(uri: str, options: Mapping[str, str], environ: Mapping[str, str]) 
         return re.sub(r"(?<=://)[^/]*@", "", _endpoint(options, environ)).rstrip("/")
     if scheme == "hdfs":
         return ",".join(sorted(map(str.strip, _namenodes(rest.split("/")[0], options, environ))))
+    if scheme in VARIABLES:
+        values = [options[name] for name in sorted(LOCATING & options.keys())]
+        values += [
+            environ[name] for name in sorted(environ) if re.match(VARIABLES[scheme][0], name)
+        ]
+        return " ".join(filter(None, map(_without_secrets, values)))
     return ""
+
+
+def _without_secrets(value: str) -> str:
+    """Return a name, a URL, or the fields of a connection string that locate its server."""
+    fields = (field.strip() for field in value.split(";"))
+    locating = re.compile(r"(?i)[^=]*$|\w*(name|endpoint|suffix)=")
+    return re.sub(r"(?<=://)[^/]*@|\?[^;]*", "", ";".join(filter(locating.match, fields)))
 
 
 def identity_of(uri: str, options: Mapping[str, str], environ: Mapping[str, str]) -> dict[str, str]:
