@@ -231,7 +231,7 @@ pictures: build $(NODE_TOOLS) ## the README's drawing and screenshot, and all pa
 
 BENCH := build bin/bench $(TOOLS)/versitygw
 
-.PHONY: bin/bench bench bench-cluster bench-training bench-far bench-peers bench-writes bench-copies bench-hadoop bench-native
+.PHONY: bin/bench bench bench-cluster bench-training bench-far bench-clouds bench-peers bench-writes bench-copies bench-hadoop bench-native
 bin/bench:
 	$(GO) build -o $@ ./bench
 
@@ -246,6 +246,9 @@ bench-training: $(BENCH) ## a PyTorch loader's accelerator utilization, and load
 
 bench-far: $(BENCH) ## a distant bucket and empty caches (BENCH_FLAGS='-only cat,tar -runs 1 OLD NEW')
 	exec bin/bench -suite far -json bench/out/far.json $(BENCH_FLAGS)
+
+bench-clouds: $(BENCH) $(TOOLS)/fake-gcs-server $(TOOLS)/azurite/installed ## cold reads of distant emulators of Azure and Google Cloud Storage
+	exec bin/bench -suite clouds -json bench/out/clouds.json $(BENCH_FLAGS)
 
 bench-peers: $(BENCH) ## cold and warm reads beside JuiceFS, geesefs and rclone, those that are on PATH
 	exec bin/bench -suite peers -json bench/out/peers.json $(BENCH_FLAGS)

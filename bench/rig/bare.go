@@ -82,6 +82,11 @@ func (b *Bare) Read(ctx context.Context, d Dataset, readers int) error {
 
 // Download is Read into files below root, which are not synced.
 func (b *Bare) Download(ctx context.Context, d Dataset, root string, readers int) error {
+	return Download(ctx, d, root, readers, b.get)
+}
+
+// Download is Bare.Download for any way to get a range.
+func Download(ctx context.Context, d Dataset, root string, readers int, get func(ctx context.Context, o Object, off, n int64, to io.Writer) error) error {
 	return eachRange(ctx, d, readers, func(ctx context.Context, o Object, off, n int64) error {
 		path := filepath.Join(root, filepath.FromSlash(o.Key))
 		if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
@@ -91,7 +96,7 @@ func (b *Bare) Download(ctx context.Context, d Dataset, root string, readers int
 		if err != nil {
 			return err
 		}
-		return errors.Join(b.get(ctx, o, off, n, io.NewOffsetWriter(f, off)), f.Close())
+		return errors.Join(get(ctx, o, off, n, io.NewOffsetWriter(f, off)), f.Close())
 	})
 }
 

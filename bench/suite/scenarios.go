@@ -7,6 +7,7 @@ import (
 	"millrace/bench/scenario"
 	"millrace/bench/work"
 	"millrace/internal/size"
+	"millrace/internal/testenv"
 )
 
 func copies(s Sizes) []work.Row {
@@ -14,6 +15,17 @@ func copies(s Sizes) []work.Row {
 		scenario.Copy("small", s.small()),
 		scenario.Copy("medium", rig.Big(s.count(200, 2), 10<<20)),
 		scenario.Copy("large", rig.Big(4, s.bytes(512*size.MiB))),
+	}
+}
+
+func clouds(s Sizes) []work.Row {
+	big := s.big(size.GiB)
+	four := rig.Big(4, big.Bytes()/4)
+	return []work.Row{
+		scenario.Cloud("azure-cat", testenv.LaunchAzurite, big, work.InOrder(big)),
+		scenario.Cloud("azure-load", testenv.LaunchAzurite, four, work.Load(four)),
+		scenario.Cloud("gcs-cat", testenv.LaunchFakeGCS, big, work.InOrder(big)),
+		scenario.Cloud("gcs-load", testenv.LaunchFakeGCS, four, work.Load(four)),
 	}
 }
 

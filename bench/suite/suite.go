@@ -27,6 +27,7 @@ func All(s Sizes) []Suite {
 		{"near", "one host and a nearby bucket, with a process for each role", near(s)},
 		{"as-it-comes", "`millrace up` and other file systems with their defaults, cached", asItComes(s)},
 		{"far", "the same with a distant bucket and empty caches", far(s)},
+		{"clouds", "cold reads of distant emulators of Azure and Google Cloud Storage", clouds(s)},
 		{"cluster", "reading across hosts, in each layout", cluster(s)},
 		{"training", "PyTorch on four hosts: a data loader, and loading a model", training(s)},
 		{"peers", "the reads of near on other file systems", peers(s)},

@@ -2,11 +2,13 @@ package testenv
 
 import (
 	"bytes"
+	"context"
 	"crypto/rand"
 	"encoding/base64"
 	"io"
 	"maps"
 	"net/http"
+	"net/url"
 	"strings"
 	"testing"
 	"time"
@@ -15,36 +17,47 @@ import (
 	"github.com/Azure/azure-sdk-for-go/sdk/storage/azblob/sas"
 )
 
-// The names in the Cloud of StartAzurite.
+// The variables in the Env of Azurite. Its options name the account key.
 const (
-	AzureAccount   = "account"
-	AzureContainer = "container"
-	AzureKeyEnv    = "MILLRACE_TEST_AZURE_KEY"
-	AzureSASEnv    = "MILLRACE_TEST_AZURE_SAS"
+	AzureKeyEnv = "MILLRACE_TEST_AZURE_KEY"
+	AzureSASEnv = "MILLRACE_TEST_AZURE_SAS"
 )
 
-// StartAzurite starts an emulator of Azure Blob Storage. Its options name the account key, and Env also has a SAS.
+const azurite = "azurite/node_modules/.bin/azurite-blob"
+
+// StartAzurite starts an emulator of Azure Blob Storage.
 func StartAzurite(tb testing.TB) *Cloud {
 	tb.Helper()
+	return startCloud(tb, azurite, LaunchAzurite)
+}
+
+// LaunchAzurite is StartAzurite outside tests, without a proxy. The caller stops it.
+func LaunchAzurite(ctx context.Context, dir string) (*Emulator, error) {
+	const account, container = "account", "/account/container"
 	key := base64.StdEncoding.EncodeToString([]byte(rand.Text()))
-	address, emulator := startEmulator(tb, Tool(tb, "azurite/node_modules/.bin/azurite-blob"), func(host, port string) []string {
-		return []string{"--blobHost", host, "--blobPort", port, "--inMemoryPersistence", "--disableTelemetry", "--skipApiVersionCheck", "--silent"}
-	}, "AZURITE_ACCOUNTS="+AzureAccount+":"+key)
-	signer, err := azblob.NewSharedKeyCredential(AzureAccount, key)
+	signer, err := azblob.NewSharedKeyCredential(account, key)
 	if err != nil {
-		tb.Fatal(err)
+		return nil, err
 	}
 	all, err := sas.AccountSignatureValues{Permissions: "rwdlact", ResourceTypes: "sco", ExpiryTime: time.Now().Add(24 * time.Hour).UTC()}.SignWithSharedKey(signer)
 	if err != nil {
-		tb.Fatal(err)
+		return nil, err
+	}
+	e, err := launchEmulator(ctx, azurite, dir, func(host, port string) []string {
+		return []string{"--blobHost", host, "--blobPort", port, "--inMemoryPersistence", "--disableTelemetry", "--skipApiVersionCheck", "--silent"}
+	}, "AZURITE_ACCOUNTS="+account+":"+key)
+	if err != nil {
+		return nil, err
 	}
 	token := all.Encode()
-	if answer := ask(tb.Context(), emulator, http.MethodPut, "/"+AzureAccount+"/"+AzureContainer+"?restype=container&"+token, nil, ""); answer.Code != http.StatusCreated {
-		tb.Fatalf("create the container: %d %s", answer.Code, answer.Body)
+	e.URI, e.Env = "az://container", []string{AzureKeyEnv + "=" + key, AzureSASEnv + "=" + token}
+	e.Options = func(url string) map[string]string {
+		return map[string]string{"account": account, "account_key_env": AzureKeyEnv, "endpoint": url + "/" + account}
 	}
-	c := &Cloud{bucket: "az://" + AzureContainer, Emulator: "http://" + address + "/" + AzureAccount, Env: []string{AzureKeyEnv + "=" + key, AzureSASEnv + "=" + token}}
-	c.Options = map[string]string{"account": AzureAccount, "account_key_env": AzureKeyEnv, "endpoint": c.serve(tb, azure{emulator, token}) + "/" + AzureAccount}
-	return c
+	e.download = func(key string) string { return container + "/" + url.PathEscape(key) + "?" + token }
+	e.upload = func(key string) (string, string) { return http.MethodPut, e.download(key) }
+	e.amend = func(emulator http.Handler) http.Handler { return azure{emulator, token} }
+	return e.orStop(e.do(ctx, http.MethodPut, e.URL+container+"?restype=container&"+token, http.Header{}, nil, 0, io.Discard))
 }
 
 // azure adds Put Blob From URL and Put Block From URL to Azurite.

@@ -3,7 +3,6 @@ package testenv
 import (
 	"context"
 	"crypto/rand"
-	"net"
 	"net/http"
 	"net/http/httptest"
 	"net/http/httputil"
@@ -20,8 +19,8 @@ type Cloud struct {
 	// Options reach it, and Env has the variables that they name.
 	Options map[string]string
 	Env     []string
-	// Emulator is the endpoint without the proxy.
-	Emulator string
+	// Emulator is nil for a real bucket.
+	Emulator *Emulator
 
 	bucket    string // its URI
 	intercept atomic.Pointer[Interceptor]
@@ -45,44 +44,26 @@ func RealCloud(variable string) *Cloud {
 	return nil
 }
 
-// startEmulator runs a program until the test ends, and returns a handler that passes requests on to it.
-func startEmulator(tb testing.TB, program string, args func(host, port string) []string, env ...string) (address string, _ http.Handler) {
+// startCloud runs an emulator and its proxy until the test ends.
+func startCloud(tb testing.TB, tool string, launch func(ctx context.Context, dir string) (*Emulator, error)) *Cloud {
 	tb.Helper()
-	ports, err := freePorts(tb.Context(), 1)
+	Tool(tb, tool)
+	e, err := launch(tb.Context(), tb.TempDir())
 	if err != nil {
 		tb.Fatal(err)
 	}
-	address = loopback(ports[0])
-	host, port, _ := net.SplitHostPort(address)
-	p, err := startProcess(context.WithoutCancel(tb.Context()), program, args(host, port), append(env, "HOME="+tb.TempDir(), "PATH="+os.Getenv("PATH")))
-	if err != nil {
-		tb.Fatal(err)
-	}
-	p.grace = 0
-	transport := &http.Transport{DisableCompression: true, MaxIdleConnsPerHost: 64}
 	tb.Cleanup(func() {
-		transport.CloseIdleConnections()
-		if err := p.end(); err != nil {
+		if err := e.Stop(); err != nil {
 			tb.Error(err)
 		}
 	})
-	ctx, cancel := context.WithTimeout(tb.Context(), 2*startLimit)
-	defer cancel()
-	if err := p.until(ctx, "listening", func(ctx context.Context) (bool, error) {
-		conn, err := new(net.Dialer).DialContext(ctx, "tcp", address)
-		return err == nil && conn.Close() == nil, nil
-	}); err != nil {
-		tb.Fatal(err)
-	}
-	return address, &httputil.ReverseProxy{
-		Rewrite:   func(r *httputil.ProxyRequest) { r.SetURL(&url.URL{Scheme: "http", Host: address}) },
-		Transport: transport, ErrorHandler: badGateway,
-	}
-}
-
-// serve starts the proxy, and returns its URL.
-func (c *Cloud) serve(tb testing.TB, server http.Handler) string {
-	tb.Helper()
+	server := e.amend(&httputil.ReverseProxy{
+		Rewrite: func(r *httputil.ProxyRequest) {
+			r.SetURL(&url.URL{Scheme: "http", Host: strings.TrimPrefix(e.URL, "http://")})
+		},
+		Transport: e.client.Transport, ErrorHandler: badGateway,
+	})
+	c := &Cloud{Env: e.Env, Emulator: e, bucket: e.URI}
 	c.Intercept(nil)
 	proxy := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if f := *c.intercept.Load(); f != nil {
@@ -92,7 +73,8 @@ func (c *Cloud) serve(tb testing.TB, server http.Handler) string {
 		}
 	}))
 	tb.Cleanup(proxy.Close)
-	return proxy.URL
+	c.Options = e.Options(proxy.URL)
+	return c
 }
 
 // ask has a handler answer a request of the proxy's own.

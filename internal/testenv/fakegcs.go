@@ -3,32 +3,44 @@ package testenv
 import (
 	"bytes"
 	"cmp"
+	"context"
 	"encoding/json"
 	"fmt"
 	"io"
 	"net/http"
 	"net/url"
+	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
 	"testing"
 )
 
-// GCSBucket is the name of the bucket in the Cloud of StartFakeGCS.
-const GCSBucket = "bucket"
+const fakeGCS, gcsBucket = "fake-gcs-server", "bucket"
 
 // StartFakeGCS starts an emulator of Google Cloud Storage, which needs no credentials.
 func StartFakeGCS(tb testing.TB) *Cloud {
 	tb.Helper()
-	address, emulator := startEmulator(tb, Tool(tb, "fake-gcs-server"), func(host, port string) []string {
-		return []string{"-scheme=http", "-host=" + host, "-port=" + port, "-public-host=" + host + ":" + port, "-backend=memory", "-log-level=error", "-data=" + tb.TempDir()}
+	return startCloud(tb, fakeGCS, LaunchFakeGCS)
+}
+
+// LaunchFakeGCS is StartFakeGCS outside tests, without a proxy. The caller stops it.
+func LaunchFakeGCS(ctx context.Context, dir string) (*Emulator, error) {
+	e, err := launchEmulator(ctx, fakeGCS, dir, func(host, port string) []string {
+		return []string{"-scheme=http", "-host=" + host, "-port=" + port, "-public-host=" + host, "-backend=memory", "-log-level=error", "-data=" + filepath.Join(dir, "none")}
 	})
-	if answer := ask(tb.Context(), emulator, http.MethodPost, "/storage/v1/b", nil, `{"name":"`+GCSBucket+`"}`); answer.Code != http.StatusOK {
-		tb.Fatalf("create the bucket: %d %s", answer.Code, answer.Body)
+	if err != nil {
+		return nil, err
 	}
-	c := &Cloud{bucket: "gs://" + GCSBucket, Emulator: "http://" + address}
-	c.Options = map[string]string{"anonymous": "true", "endpoint": c.serve(tb, &gcs{emulator: emulator})}
-	return c
+	e.URI = "gs://" + gcsBucket
+	e.Options = func(url string) map[string]string { return map[string]string{"anonymous": "true", "endpoint": url} }
+	e.download = func(key string) string { return gcsObjects + url.PathEscape(key) + "?alt=media" }
+	e.upload = func(key string) (string, string) {
+		return http.MethodPost, "/upload/storage/v1/b/" + gcsBucket + "/o?uploadType=media&name=" + url.QueryEscape(key)
+	}
+	e.amend = func(emulator http.Handler) http.Handler { return &gcs{emulator: emulator} }
+	const bucket = `{"name":"` + gcsBucket + `"}`
+	return e.orStop(e.do(ctx, http.MethodPost, e.URL+"/storage/v1/b", http.Header{}, strings.NewReader(bucket), int64(len(bucket)), io.Discard))
 }
 
 // gcs adds the preconditions that fake-gcs-server ignores, its paging of prefixes, the limit of a compose, and the XML API's error documents.
@@ -37,10 +49,10 @@ type gcs struct {
 	changing sync.Mutex
 }
 
-const gcsObjects = "/storage/v1/b/" + GCSBucket + "/o/"
+const gcsObjects = "/storage/v1/b/" + gcsBucket + "/o/"
 
 func (g *gcs) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	if key, isRead := strings.CutPrefix(r.URL.Path, "/"+GCSBucket+"/"); isRead {
+	if key, isRead := strings.CutPrefix(r.URL.Path, "/"+gcsBucket+"/"); isRead {
 		if status := g.check(r, url.PathEscape(key), r.Header.Get("X-Goog-If-Generation-Match")); status != 0 {
 			w.WriteHeader(status)
 			fmt.Fprintf(w, "<Error><Code>%s</Code></Error>", map[int]string{http.StatusNotFound: "NoSuchKey", http.StatusPreconditionFailed: "PreconditionFailed"}[status])

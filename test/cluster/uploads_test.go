@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"bytes"
 	"crypto/rand"
 	"errors"
 	"io/fs"
@@ -86,6 +87,24 @@ func (n *native) overHDFS(t *testing.T) *uploading {
 	return u
 }
 
+func overCloud(t *testing.T, c *testenv.Cloud) *uploading {
+	t.Helper()
+	e := c.Emulator
+	u := prepareNative(t, 1, 1, func(cfg *Config) { cfg.Env = c.Env }).bindBack(t, e.URI, c.Options, "1")
+	u.put = func(t *testing.T, key string, data []byte) {
+		t.Helper()
+		must.OK(t, e.Put(bounded(t), key, bytes.NewReader(data), int64(len(data))))
+	}
+	u.get = missingIsNil(func(key string) ([]byte, error) {
+		data := bytes.NewBuffer([]byte{})
+		if err := e.Get(bounded(t), e.URL, key, 0, 0, data); err != nil {
+			return nil, err
+		}
+		return data.Bytes(), nil
+	})
+	return u
+}
+
 func missingIsNil(read func(key string) ([]byte, error)) func(*testing.T, string) []byte {
 	return func(t *testing.T, key string) []byte {
 		t.Helper()
@@ -153,16 +172,18 @@ func (u *uploading) keepPending() {
 
 func TestUploads(t *testing.T) {
 	t.Parallel()
-	for name, over := range map[string]func(*native, *testing.T) *uploading{
-		"S3":        func(n *native, t *testing.T) *uploading { return n.overBucket(t, "1") },
-		"directory": (*native).overDirectory,
-		"HDFS":      (*native).overHDFS,
+	for name, over := range map[string]func(*testing.T) *uploading{
+		"S3":        func(t *testing.T) *uploading { return prepareNative(t, 1, 1, nil).overBucket(t, "1") },
+		"directory": func(t *testing.T) *uploading { return prepareNative(t, 1, 1, nil).overDirectory(t) },
+		"HDFS":      func(t *testing.T) *uploading { return prepareNative(t, 1, 1, nil).overHDFS(t) },
+		"Azure":     func(t *testing.T) *uploading { return overCloud(t, testenv.StartAzurite(t)) },
+		"GCS":       func(t *testing.T) *uploading { return overCloud(t, testenv.StartFakeGCS(t)) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			if t.Parallel(); name != "S3" {
 				testmode.Long(t)
 			}
-			u := over(prepareNative(t, 1, 1, nil), t)
+			u := over(t)
 			// All objects are there before the cluster first lists the under-store.
 			appended, renamed := u.objects(t, 9<<20+1, "append/f")[0], u.objects(t, 2<<20, "rename/old")[0]
 			logs, pair := u.objects(t, onePut, "logs/log", "logs/log.1"), u.objects(t, onePut, "swap/a", "swap/b")

@@ -13,6 +13,7 @@ import (
 
 	"millrace/internal/must"
 	"millrace/internal/testenv"
+	"millrace/internal/testmode"
 )
 
 // filesBelow returns the contents of the files in a tree, by their paths.
@@ -30,6 +31,7 @@ func filesBelow(t *testing.T, dir string) map[string][]byte {
 
 // TestClouds has a tree go from S3 through Azure and Google Cloud Storage to a native path, and changes it in both.
 func TestClouds(t *testing.T) {
+	testmode.Long(t)
 	t.Parallel()
 	segments, err := os.MkdirTemp("/var/tmp", "millrace") //nolint:usetesting // t.TempDir may be a tmpfs, which is refused
 	must.OK(t, err)

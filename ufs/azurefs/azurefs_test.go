@@ -30,7 +30,7 @@ func suiteOf(c *testenv.Cloud) ufstest.Cloud {
 		Takes: func(path string) bool { return ufskind.Azure().CheckName(path) == nil },
 		Tune: func(s ufs.Store, pageSize int) {
 			b := s.(*store).bucket
-			if b.PageSize = int32(pageSize); c.Emulator != "" {
+			if b.PageSize = int32(pageSize); c.Emulator != nil {
 				b.Pause = func(int, error) (time.Duration, error) { return 0, nil }
 			}
 		},
@@ -48,7 +48,7 @@ func TestConformance(t *testing.T) {
 // Azurite by itself cannot copy.
 func TestRenameWithoutTheServer(t *testing.T) {
 	c := testenv.StartAzurite(t)
-	c.Options["endpoint"] = c.Emulator
+	c.Options = c.Emulator.Options(c.Emulator.URL)
 	w := suiteOf(c).Fixture(t).Writing(t, nil)
 	for i, size := range []int{0, 1000, 17 << 20} {
 		data := ufstest.Text(i, size)

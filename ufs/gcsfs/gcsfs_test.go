@@ -34,7 +34,7 @@ func suiteOf(c *testenv.Cloud) ufstest.Cloud {
 		Takes: func(path string) bool { return ufskind.GCS().CheckName(path) == nil },
 		Tune: func(s ufs.Store, pageSize int) {
 			b := s.(*store).bucket
-			if b.PageSize = int32(pageSize); c.Emulator != "" {
+			if b.PageSize = int32(pageSize); c.Emulator != nil {
 				b.Pause = func(int, error) (time.Duration, error) { return 0, nil }
 			}
 		},

@@ -18,6 +18,7 @@ import (
 	"millrace/internal/attr"
 	"millrace/internal/errs"
 	"millrace/internal/testenv"
+	"millrace/internal/testmode"
 	"millrace/ufs"
 )
 
@@ -59,7 +60,7 @@ func (c Cloud) Fixture(t *testing.T) Fixture {
 		OpenWith: func(t testing.TB, more map[string]string) ufs.Store { t.Helper(); return open(t, nil, more) },
 	}
 	w := f.Writing(t, nil)
-	if c.Emulator == "" {
+	if c.Emulator == nil {
 		t.Cleanup(func() { Must(t, w.empty(context.WithoutCancel(t.Context()), "")) })
 	}
 	w.fills(&f)
@@ -125,11 +126,14 @@ func (c Cloud) Run(t *testing.T) {
 	RunWriter(t, c.Fixture)
 	t.Run("Parts", func(t *testing.T) { testParts(t, c.Fixture(t).Writing(t, nil)) })
 	t.Run("Properties", func(t *testing.T) { testProperties(t, c.Fixture(t).Writing(t, nil)) })
-	if c.Emulator == "" {
+	if c.Emulator == nil {
 		return
 	}
 	for name, fault := range map[string]testenv.Interceptor{"Throttled": throttle, "AnswerLost": loseAnswer, "RequestLost": loseRequest} {
-		t.Run(name, func(t *testing.T) { c.testFaults(t, fault) })
+		t.Run(name, func(t *testing.T) {
+			testmode.Long(t)
+			c.testFaults(t, fault)
+		})
 	}
 	t.Run("NotTheCloud", c.testNotTheCloud)
 }

@@ -1,0 +1,72 @@
+package scenario
+
+import (
+	"context"
+	"io"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"millrace/bench/rig"
+	"millrace/bench/score"
+	"millrace/bench/system"
+	"millrace/bench/work"
+	"millrace/internal/testenv"
+	"millrace/test/relay"
+)
+
+// httpClient is the bare client of a cloud: 32 connections that ask for ranges, and write them to the disk.
+const httpClient, httpConnections = "http", 32
+
+// Cloud measures a cold read of an emulator behind the far link, beside a bare client. Each turn has a new emulator.
+func Cloud(name string, launch func(ctx context.Context, dir string) (*testenv.Emulator, error), d rig.Dataset, read work.Workload) work.Row {
+	return work.Row{
+		Name: name, Fixed: true, Needs: system.Needs{Server: system.Generated},
+		Systems: []system.System{system.Unmanaged(httpClient, score.Baseline), system.Up{}.Named("up")},
+		Targets: []score.Target{score.Rate().Beside(httpClient).AtLeast(0.8)},
+		Work: func(ctx context.Context, t *work.Turn) error {
+			e, err := launch(ctx, t.Dir)
+			if err != nil {
+				return err
+			}
+			t.Defer(e.Stop)
+			t.WatchExternal("emulator", e.PID())
+			for _, o := range d.Objects {
+				if err := e.Put(ctx, o.Key, o.Reader(), o.Size); err != nil {
+					return err
+				}
+			}
+			far, err := relay.Start(ctx, "127.0.0.1", e.URL, system.Far())
+			if err != nil {
+				return err
+			}
+			if t.Defer(far.Stop); t.Kind != score.Ours {
+				return t.Measure(ctx, work.Size(d), func() error {
+					return rig.Download(ctx, d, t.Dir, httpConnections, func(ctx context.Context, o rig.Object, off, n int64, to io.Writer) error {
+						return e.Get(ctx, far.URL(), o.Key, off, n, to)
+					})
+				})
+			} else if err := bindCloud(ctx, t, d.Name, e, far.URL()); err != nil {
+				return err
+			}
+			return read(ctx, t)
+		},
+	}
+}
+
+// bindCloud binds a directory at the top of the bucket. Its secrets go into files, since `up` runs already.
+func bindCloud(ctx context.Context, t *work.Turn, dir string, e *testenv.Emulator, url string) error {
+	add := []string{"ufs", "add", "/" + dir, e.URI + "/" + dir}
+	for name, value := range e.Options(url) {
+		for _, variable := range e.Env {
+			if secret, ok := strings.CutPrefix(variable, value+"="); ok {
+				name, value = strings.TrimSuffix(name, "_env")+"_file", filepath.Join(t.Dir, value)
+				if err := os.WriteFile(value, []byte(secret), 0o600); err != nil {
+					return err
+				}
+			}
+		}
+		add = append(add, "--ufs-opt", name+"="+value)
+	}
+	return t.Run(ctx, add...)
+}
