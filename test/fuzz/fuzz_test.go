@@ -61,7 +61,7 @@ func TestFind(t *testing.T) {
 	for _, x := range list {
 		got = append(got, x.String())
 	}
-	for _, want := range []string{"millrace/block FuzzParseTicket", "millrace/ufs FuzzValidPath", "millrace/ufs/s3fs FuzzTag"} {
+	for _, want := range []string{"millrace/block FuzzParseTicket", "millrace/ufs FuzzValidPath", "millrace/ufs/s3fs FuzzListing"} {
 		if !strings.Contains(strings.Join(got, "\n")+"\n", want+"\n") {
 			t.Errorf("%s is not among\n%s", want, strings.Join(got, "\n"))
 		}

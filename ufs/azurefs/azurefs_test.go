@@ -17,6 +17,7 @@ import (
 	"millrace/internal/attr"
 	"millrace/internal/errs"
 	"millrace/internal/testenv"
+	"millrace/internal/testmode"
 	"millrace/internal/ufskind"
 	"millrace/ufs"
 	"millrace/ufs/ufstest"
@@ -47,6 +48,7 @@ func TestConformance(t *testing.T) {
 
 // Azurite by itself cannot copy.
 func TestRenameWithoutTheServer(t *testing.T) {
+	testmode.Long(t)
 	c := testenv.StartAzurite(t)
 	c.Options = c.Emulator.Options(c.Emulator.URL)
 	w := suiteOf(c).Fixture(t).Writing(t, nil)
@@ -59,6 +61,7 @@ func TestRenameWithoutTheServer(t *testing.T) {
 }
 
 func TestResumedListSaysWhere(t *testing.T) {
+	testmode.Long(t)
 	c := testenv.StartAzurite(t)
 	w := suiteOf(c).Fixture(t).Writing(t, nil)
 	w.Create(t, "b", "x")
@@ -80,6 +83,7 @@ func TestResumedListSaysWhere(t *testing.T) {
 
 // Hadoop's driver and blobfuse mark directories by blobs without a slash.
 func TestFolders(t *testing.T) {
+	testmode.Long(t)
 	c := testenv.StartAzurite(t)
 	f := suiteOf(c).Fixture(t)
 	w := f.Writing(t, nil)
@@ -120,6 +124,7 @@ func TestFolders(t *testing.T) {
 
 // No emulator has a hierarchical namespace, so this shows only what is sent to one.
 func TestDirectoriesOfAHierarchicalAccount(t *testing.T) {
+	testmode.Long(t)
 	c := testenv.StartAzurite(t)
 	c.Intercept(func(w http.ResponseWriter, r *http.Request, server http.Handler) {
 		if r.URL.Query().Get("restype") == "account" {

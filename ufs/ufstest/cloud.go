@@ -122,8 +122,11 @@ func (w Writing) fills(f *Fixture) {
 // Run runs all suites. Those with faults need an emulator.
 func (c Cloud) Run(t *testing.T) {
 	t.Helper()
-	Run(t, c.Fixture)
-	RunWriter(t, c.Fixture)
+	t.Run("Store", func(t *testing.T) {
+		testmode.Long(t)
+		Run(t, c.Fixture)
+		RunWriter(t, c.Fixture)
+	})
 	t.Run("Parts", func(t *testing.T) { testParts(t, c.Fixture(t).Writing(t, nil)) })
 	t.Run("Properties", func(t *testing.T) { testProperties(t, c.Fixture(t).Writing(t, nil)) })
 	if c.Emulator == nil {
