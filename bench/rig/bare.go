@@ -77,17 +77,17 @@ func (b *Bare) Get(ctx context.Context, o Object, to io.Writer) error {
 // Read gets every object of the set with that many readers at once: large
 // ones in ranges of Part, small ones whole. The bytes are thrown away.
 func (b *Bare) Read(ctx context.Context, d Dataset, readers int) error {
-	return eachRange(ctx, d, readers, func(ctx context.Context, o Object, off, n int64) error { return b.get(ctx, o, off, n, io.Discard) })
+	return eachRange(ctx, d, readers, Part, func(ctx context.Context, o Object, off, n int64) error { return b.get(ctx, o, off, n, io.Discard) })
 }
 
 // Download is Read into files below root, which are not synced.
 func (b *Bare) Download(ctx context.Context, d Dataset, root string, readers int) error {
-	return Download(ctx, d, root, readers, b.get)
+	return Download(ctx, d, root, readers, Part, b.get)
 }
 
-// Download is Bare.Download for any way to get a range.
-func Download(ctx context.Context, d Dataset, root string, readers int, get func(ctx context.Context, o Object, off, n int64, to io.Writer) error) error {
-	return eachRange(ctx, d, readers, func(ctx context.Context, o Object, off, n int64) error {
+// Download is Bare.Download for any way to get a range, of at most part bytes.
+func Download(ctx context.Context, d Dataset, root string, readers int, part int64, get func(ctx context.Context, o Object, off, n int64, to io.Writer) error) error {
+	return eachRange(ctx, d, readers, part, func(ctx context.Context, o Object, off, n int64) error {
 		path := filepath.Join(root, filepath.FromSlash(o.Key))
 		if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
 			return err
@@ -100,13 +100,13 @@ func Download(ctx context.Context, d Dataset, root string, readers int, get func
 	})
 }
 
-// eachRange calls do for each Part of each object, in that many goroutines.
-func eachRange(ctx context.Context, d Dataset, readers int, do func(ctx context.Context, o Object, off, n int64) error) error {
+// eachRange calls do for each part of each object, in that many goroutines.
+func eachRange(ctx context.Context, d Dataset, readers int, part int64, do func(ctx context.Context, o Object, off, n int64) error) error {
 	g, ctx := errgroup.WithContext(ctx)
 	g.SetLimit(readers)
 	for _, o := range d.Objects {
-		for off := int64(0); off < o.Size; off += Part {
-			g.Go(func() error { return do(ctx, o, off, min(Part, o.Size-off)) })
+		for off := int64(0); off < o.Size; off += part {
+			g.Go(func() error { return do(ctx, o, off, min(part, o.Size-off)) })
 		}
 	}
 	return g.Wait()

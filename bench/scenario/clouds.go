@@ -15,16 +15,32 @@ import (
 	"millrace/test/relay"
 )
 
-// httpClient is the bare client of a cloud: 32 connections that ask for ranges, and write them to the disk.
-const httpClient, httpConnections = "http", 32
+// The bare client of a cloud asks for ranges, and writes them to the disk.
+const (
+	httpClient      = "http"
+	httpConnections = 32
+	// The default of Azure's SDK, and our block size. Azurite computes an MD5 of ranges up to
+	// this size and of no larger ones, which the service does only on request.
+	httpRange = 4 << 20
+)
 
-// Cloud measures a cold read of an emulator behind the far link, beside a bare client. Each turn has a new emulator.
+// onS3 is Millrace reading the same bytes from the site's bucket.
+const onS3 = "up-s3"
+
+// Cloud measures a cold read of an emulator behind the far link, beside a bare client and beside our
+// rate on S3. Each turn has a new emulator.
 func Cloud(name string, launch func(ctx context.Context, dir string) (*testenv.Emulator, error), d rig.Dataset, read work.Workload) work.Row {
 	return work.Row{
-		Name: name, Fixed: true, Needs: system.Needs{Server: system.Generated},
-		Systems: []system.System{system.Unmanaged(httpClient, score.Baseline), system.Up{}.Named("up")},
-		Targets: []score.Target{score.Rate().Beside(httpClient).AtLeast(0.8)},
+		Name: name, Fixed: true, Needs: system.Needs{Link: system.Far(), Stored: []rig.Dataset{d}},
+		Systems: []system.System{system.Unmanaged(httpClient, score.Baseline), system.Up{}.Named("up"), system.Up{}.Named(onS3)},
+		Targets: []score.Target{
+			score.Rate().On("up").Beside(httpClient).AtLeast(0.8),
+			score.Rate().On("up").Beside(onS3).AtLeast(0.8),
+		},
 		Work: func(ctx context.Context, t *work.Turn) error {
+			if t.Name == onS3 {
+				return read(ctx, t)
+			}
 			e, err := launch(ctx, t.Dir)
 			if err != nil {
 				return err
@@ -42,7 +58,7 @@ func Cloud(name string, launch func(ctx context.Context, dir string) (*testenv.E
 			}
 			if t.Defer(far.Stop); t.Kind != score.Ours {
 				return t.Measure(ctx, work.Size(d), func() error {
-					return rig.Download(ctx, d, t.Dir, httpConnections, func(ctx context.Context, o rig.Object, off, n int64, to io.Writer) error {
+					return rig.Download(ctx, d, t.Dir, httpConnections, httpRange, func(ctx context.Context, o rig.Object, off, n int64, to io.Writer) error {
 						return e.Get(ctx, far.URL(), o.Key, off, n, to)
 					})
 				})
@@ -54,7 +70,8 @@ func Cloud(name string, launch func(ctx context.Context, dir string) (*testenv.E
 	}
 }
 
-// bindCloud binds a directory at the top of the bucket. Its secrets go into files, since `up` runs already.
+// bindCloud binds a directory at the top of the emulator's bucket, which hides that of the site.
+// Its secrets go into files, since `up` runs already.
 func bindCloud(ctx context.Context, t *work.Turn, dir string, e *testenv.Emulator, url string) error {
 	add := []string{"ufs", "add", "/" + dir, e.URI + "/" + dir}
 	for name, value := range e.Options(url) {
