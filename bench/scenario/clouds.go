@@ -19,7 +19,7 @@ import (
 const (
 	httpClient      = "http"
 	httpConnections = 32
-	// The default of Azure's SDK, and our block size. Azurite computes an MD5 of ranges up to
+	// The default of Azure's SDK, and the size of our ranges. Azurite computes an MD5 of ranges up to
 	// this size and of no larger ones, which the service does only on request.
 	httpRange = 4 << 20
 )
