@@ -176,6 +176,7 @@ func TestClonedWorker(t *testing.T) {
 }
 
 func TestDurableDiskThatIsNotMounted(t *testing.T) {
+	testmode.Long(t)
 	testenv.Require(t, testenv.Mounts)
 	t.Parallel()
 	n := prepareNative(t, 1, 1, nil)

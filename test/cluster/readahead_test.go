@@ -148,6 +148,7 @@ func TestTinyDirectoriesAreListedTogether(t *testing.T) {
 }
 
 func TestReadAheadAcrossFiles(t *testing.T) {
+	testmode.Long(t)
 	t.Parallel()
 	d := startDistant(t)
 	host := d.Workers()[0]

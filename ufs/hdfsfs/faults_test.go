@@ -250,6 +250,7 @@ func TestBytesOnTheWire(t *testing.T) {
 // A frozen DataNode costs the reader that meets it one deadline, and others
 // nothing.
 func TestFrozenDataNode(t *testing.T) {
+	testmode.Long(t)
 	c := newCluster(t)
 	s := c.open(t, nil, map[string]string{"datanode_timeout": "3s"})
 	data := random(3, 2*blockSize)
