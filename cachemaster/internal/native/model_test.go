@@ -516,7 +516,7 @@ func (m *model) takeOver() {
 	for _, p := range m.paths("") {
 		m.put(p, nil)
 	}
-	all, linked := m.snapshot(), map[uint64]*node{}
+	all, linked, byData := m.snapshot(), map[uint64]*node{}, map[string]*node{}
 	for _, key := range slices.Sorted(maps.Keys(all)) {
 		for dir, _ := ufs.Split(key); dir != ""; dir, _ = ufs.Split(dir) {
 			m.put(dir, &node{kind: syscall.S_IFDIR})
@@ -536,6 +536,10 @@ func (m *model) takeOver() {
 			n = cmp.Or(linked[a.Inode.Number], n)
 			linked[a.Inode.Number] = n
 		}
+		if other := byData[n.data]; other != nil && other != n { // a discarded rename leaves both names
+			m.repeated[n.data] = true
+		}
+		byData[n.data] = n
 		m.put(key, n)
 	}
 }
