@@ -35,7 +35,7 @@ func (e *checker) checkUnderStores(ctx context.Context, st *client.Status, known
 			asked = true
 			failures = append(failures, found...)
 		case errs.KindOf(err) == errs.Unsupported: // an older one
-		case errs.KindOf(err) == errs.Permission:
+		case errs.KindOf(err) == errs.Permission, errs.KindOf(err) == errs.NotLeader: // a follower leaves refusals to the leader
 			denied = true
 		default:
 			e.Warn("under-stores", fmt.Sprintf("master %s did not probe them: %v", m.ID, err), "see the findings for that master")

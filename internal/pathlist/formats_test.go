@@ -106,6 +106,16 @@ func samples() []sample {
 		{manifestOf("CSV", "Bucket, Key", "2.csv.gz"), "", `ends: data file "2.csv.gz": file does not exist`},
 		{manifestOf("Parquet", "message", "1.parquet"), "", `ends: this S3 Inventory has the format "Parquet"`},
 
+		// fairseq.
+		{"/data/wav/\na b/1.flac\t16000\n\n2.flac\t8\n3.flac\n", "", "2 /data/wav/a b/1.flac|4 /data/wav/2.flac|5 is bad|"},
+		{"s3://b/wav\n1.flac\t16000\n", "1", "2 s3://b/wav/1.flac|"},
+		{"/\nid\t/v/1.mp4\t/a/1.wav\t75\t48000\n", "2 3", "2 /v/1.mp4|2 /a/1.wav|"},
+		{"/wav\n1.flac\t16000\n", "path", "ends: a fairseq manifest has no header"},
+
+		// Comments in JSON Lines.
+		{"// made by hand\n\n// twice\n{\"path\": \"/a\"}\n  // gone\n{\"path\": \"/b\"}\n", "", "4 /a|6 /b|"},
+		{"//a\n//b\n", "", "1 //a|2 //b|"},
+
 		// aws s3 ls.
 		{day + "          0 d/\n" + day + "          8 KiB  a,b \n" + day + " 12345678901 /x\n", "", "2 key KiB  a,b |3 is bad|"},
 		{day + "     1 Byte a\n" + day + " 1023.9 KiB KiB b\n\nTotal Objects: 2\n   Total Size: 1.0 MiB\n", "", "1 key a|2 key KiB b|"},

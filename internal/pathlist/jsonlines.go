@@ -9,6 +9,7 @@ import (
 	"regexp"
 	"slices"
 	"strconv"
+	"strings"
 )
 
 const maxName = 128 // bytes of the dotted name of a field, which also bounds its depth
@@ -18,6 +19,17 @@ var (
 
 	stringOrNaN = regexp.MustCompile(`"(?:[^"\\]|\\.)*"?|NaN|Infinity`)
 )
+
+func isJSONComment(line string) bool { return strings.HasPrefix(strings.TrimSpace(line), "//") }
+
+// skipJSONComments drops the lines with // above a first object. Elsewhere they are paths.
+func skipJSONComments(t *text) {
+	at := slices.IndexFunc(t.ahead, func(l numbered) bool { return !ignored(l.line) && !isJSONComment(l.line) })
+	if at > 0 && objectOpen.MatchString(strings.TrimSpace(t.ahead[at].line)) {
+		t.ahead = t.ahead[at:]
+		t.sample()
+	}
+}
 
 // readJSONLines reads one object a line, as a table whose columns are the fields of the first ones.
 func readJSONLines(t *text, o Options, emit func(Line) error) error {
@@ -51,7 +63,7 @@ func readJSONLines(t *text, o Options, emit func(Line) error) error {
 		return fmt.Errorf("%w (arrays are not read)", err)
 	}
 	for err == nil && t.next() {
-		if ignored(t.line) {
+		if ignored(t.line) || isJSONComment(t.line) {
 			continue
 		}
 		if fields, bad := fieldsOf(t.line); bad != nil {

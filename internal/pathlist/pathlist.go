@@ -1,5 +1,5 @@
 // Package pathlist reads lists of paths as people and their programs write them: one path a
-// line, a CSV or JSON Lines manifest, an S3 Inventory, or the output of `aws s3 ls`. Each may
+// line, a CSV, JSON Lines or fairseq manifest, an S3 Inventory, or the output of `aws s3 ls`. Each may
 // be compressed with gzip. The format is recognized from the first lines, never from a name.
 //
 // Lines end as on Unix, Windows or old Macs. They are in UTF-8 or any other bytes, or in
@@ -76,9 +76,12 @@ func Read(r io.Reader, o Options, emit func(Line) error) error {
 	if !t.sample() {
 		return t.err
 	}
+	skipJSONComments(t)
 	first := strings.TrimSpace(t.ahead[0].line)
 	p, err := parse(first)
 	switch {
+	case isFairseq(t):
+		return readFairseq(t, o, detached)
 	case len(o.Columns) == 0 && err == nil && (IsAbs(p) || o.exists(p)):
 		return readPlain(t, detached)
 	case arrayOpen.MatchString(first):
