@@ -1008,15 +1008,17 @@ type Counters struct {
 	// jobs or repairs. Absent: an older process.
 	UfsBytesForReads *int64 `protobuf:"varint,12,opt,name=ufs_bytes_for_reads,json=ufsBytesForReads,proto3,oneof" json:"ufs_bytes_for_reads,omitempty"`
 	PassthroughBytes int64  `protobuf:"varint,13,opt,name=passthrough_bytes,json=passthroughBytes,proto3" json:"passthrough_bytes,omitempty"` // in a master's sum: the passed_bytes of its clients
+	BytesWritten     int64  `protobuf:"varint,14,opt,name=bytes_written,json=bytesWritten,proto3" json:"bytes_written,omitempty"`             // received from writers, and stored by copy jobs
+	Commits          int64  `protobuf:"varint,15,opt,name=commits,proto3" json:"commits,omitempty"`                                           // of written files, that were stored
+	CommitErrors     int64  `protobuf:"varint,16,opt,name=commit_errors,json=commitErrors,proto3" json:"commit_errors,omitempty"`             // and writes that have failed before
 	// The rest is of one worker, and not in sums.
-	BytesWritten  int64   `protobuf:"varint,14,opt,name=bytes_written,json=bytesWritten,proto3" json:"bytes_written,omitempty"` // received from writers
-	Commits       int64   `protobuf:"varint,15,opt,name=commits,proto3" json:"commits,omitempty"`                               // of written files, that were stored
-	CommitErrors  int64   `protobuf:"varint,16,opt,name=commit_errors,json=commitErrors,proto3" json:"commit_errors,omitempty"`
-	ReadErrors    int64   `protobuf:"varint,17,opt,name=read_errors,json=readErrors,proto3" json:"read_errors,omitempty"`
-	ReadLatency   []int64 `protobuf:"varint,18,rep,packed,name=read_latency,json=readLatency,proto3" json:"read_latency,omitempty"` // counts in the buckets of internal/latency
-	UfsLatency    []int64 `protobuf:"varint,19,rep,packed,name=ufs_latency,json=ufsLatency,proto3" json:"ufs_latency,omitempty"`    // the same, until an under-store's first byte
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	RemoteBytes       int64   `protobuf:"varint,20,opt,name=remote_bytes,json=remoteBytes,proto3" json:"remote_bytes,omitempty"`                       // that have crossed the network between a worker and a reader's host
+	UfsBytesForRemote int64   `protobuf:"varint,21,opt,name=ufs_bytes_for_remote,json=ufsBytesForRemote,proto3" json:"ufs_bytes_for_remote,omitempty"` // what of ufs_bytes_for_reads was fetched for another host
+	ReadErrors        int64   `protobuf:"varint,17,opt,name=read_errors,json=readErrors,proto3" json:"read_errors,omitempty"`
+	ReadLatency       []int64 `protobuf:"varint,18,rep,packed,name=read_latency,json=readLatency,proto3" json:"read_latency,omitempty"` // counts in the buckets of internal/latency
+	UfsLatency        []int64 `protobuf:"varint,19,rep,packed,name=ufs_latency,json=ufsLatency,proto3" json:"ufs_latency,omitempty"`    // the same, until an under-store's first byte
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
 }
 
 func (x *Counters) Reset() {
@@ -1157,6 +1159,20 @@ func (x *Counters) GetCommits() int64 {
 func (x *Counters) GetCommitErrors() int64 {
 	if x != nil {
 		return x.CommitErrors
+	}
+	return 0
+}
+
+func (x *Counters) GetRemoteBytes() int64 {
+	if x != nil {
+		return x.RemoteBytes
+	}
+	return 0
+}
+
+func (x *Counters) GetUfsBytesForRemote() int64 {
+	if x != nil {
+		return x.UfsBytesForRemote
 	}
 	return 0
 }
@@ -2351,7 +2367,7 @@ const file_common_proto_rawDesc = "" +
 	"\x05tiers\x18\x04 \x03(\v2\x11.millrace.v1.TierR\x05tiers\x12\x18\n" +
 	"\aversion\x18\x05 \x01(\tR\aversion\x121\n" +
 	"\x06writes\x18\x06 \x01(\v2\x19.millrace.v1.WorkerWritesR\x06writes\x12\x1c\n" +
-	"\tduplicate\x18\a \x01(\tR\tduplicate\"\xc5\x06\n" +
+	"\tduplicate\x18\a \x01(\tR\tduplicate\"\x99\a\n" +
 	"\bCounters\x12!\n" +
 	"\fbytes_served\x18\x01 \x01(\x03R\vbytesServed\x12$\n" +
 	"\x0eufs_bytes_read\x18\x02 \x01(\x03R\fufsBytesRead\x12$\n" +
@@ -2371,7 +2387,9 @@ const file_common_proto_rawDesc = "" +
 	"\x11passthrough_bytes\x18\r \x01(\x03R\x10passthroughBytes\x12#\n" +
 	"\rbytes_written\x18\x0e \x01(\x03R\fbytesWritten\x12\x18\n" +
 	"\acommits\x18\x0f \x01(\x03R\acommits\x12#\n" +
-	"\rcommit_errors\x18\x10 \x01(\x03R\fcommitErrors\x12\x1f\n" +
+	"\rcommit_errors\x18\x10 \x01(\x03R\fcommitErrors\x12!\n" +
+	"\fremote_bytes\x18\x14 \x01(\x03R\vremoteBytes\x12/\n" +
+	"\x14ufs_bytes_for_remote\x18\x15 \x01(\x03R\x11ufsBytesForRemote\x12\x1f\n" +
 	"\vread_errors\x18\x11 \x01(\x03R\n" +
 	"readErrors\x12!\n" +
 	"\fread_latency\x18\x12 \x03(\x03R\vreadLatency\x12\x1f\n" +

@@ -174,22 +174,24 @@ func (x *ActivityReply) GetUntilMs() int64 {
 }
 
 type ActivityStep struct {
-	state            protoimpl.MessageState `protogen:"open.v1"`
-	StartMs          int64                  `protobuf:"varint,1,opt,name=start_ms,json=startMs,proto3" json:"start_ms,omitempty"`
-	BytesServed      int64                  `protobuf:"varint,2,opt,name=bytes_served,json=bytesServed,proto3" json:"bytes_served,omitempty"`
-	BytesHit         int64                  `protobuf:"varint,3,opt,name=bytes_hit,json=bytesHit,proto3" json:"bytes_hit,omitempty"`
-	UfsBytesRead     int64                  `protobuf:"varint,4,opt,name=ufs_bytes_read,json=ufsBytesRead,proto3" json:"ufs_bytes_read,omitempty"`
-	UfsBytesForReads *int64                 `protobuf:"varint,5,opt,name=ufs_bytes_for_reads,json=ufsBytesForReads,proto3,oneof" json:"ufs_bytes_for_reads,omitempty"` // absent: an older master
-	BytesWritten     int64                  `protobuf:"varint,6,opt,name=bytes_written,json=bytesWritten,proto3" json:"bytes_written,omitempty"`
-	EvictedBytes     int64                  `protobuf:"varint,7,opt,name=evicted_bytes,json=evictedBytes,proto3" json:"evicted_bytes,omitempty"`
-	Commits          int64                  `protobuf:"varint,8,opt,name=commits,proto3" json:"commits,omitempty"`
-	ReadErrors       int64                  `protobuf:"varint,9,opt,name=read_errors,json=readErrors,proto3" json:"read_errors,omitempty"`
-	CommitErrors     int64                  `protobuf:"varint,10,opt,name=commit_errors,json=commitErrors,proto3" json:"commit_errors,omitempty"`
-	ChecksumErrors   int64                  `protobuf:"varint,11,opt,name=checksum_errors,json=checksumErrors,proto3" json:"checksum_errors,omitempty"`
-	ReadLatency      *Percentiles           `protobuf:"bytes,12,opt,name=read_latency,json=readLatency,proto3" json:"read_latency,omitempty"`
-	UfsLatency       *Percentiles           `protobuf:"bytes,13,opt,name=ufs_latency,json=ufsLatency,proto3" json:"ufs_latency,omitempty"`
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	state             protoimpl.MessageState `protogen:"open.v1"`
+	StartMs           int64                  `protobuf:"varint,1,opt,name=start_ms,json=startMs,proto3" json:"start_ms,omitempty"`
+	BytesServed       int64                  `protobuf:"varint,2,opt,name=bytes_served,json=bytesServed,proto3" json:"bytes_served,omitempty"`
+	BytesHit          int64                  `protobuf:"varint,3,opt,name=bytes_hit,json=bytesHit,proto3" json:"bytes_hit,omitempty"`
+	UfsBytesRead      int64                  `protobuf:"varint,4,opt,name=ufs_bytes_read,json=ufsBytesRead,proto3" json:"ufs_bytes_read,omitempty"`
+	UfsBytesForReads  *int64                 `protobuf:"varint,5,opt,name=ufs_bytes_for_reads,json=ufsBytesForReads,proto3,oneof" json:"ufs_bytes_for_reads,omitempty"` // absent: an older master
+	BytesWritten      int64                  `protobuf:"varint,6,opt,name=bytes_written,json=bytesWritten,proto3" json:"bytes_written,omitempty"`
+	EvictedBytes      int64                  `protobuf:"varint,7,opt,name=evicted_bytes,json=evictedBytes,proto3" json:"evicted_bytes,omitempty"`
+	Commits           int64                  `protobuf:"varint,8,opt,name=commits,proto3" json:"commits,omitempty"`
+	ReadErrors        int64                  `protobuf:"varint,9,opt,name=read_errors,json=readErrors,proto3" json:"read_errors,omitempty"`
+	CommitErrors      int64                  `protobuf:"varint,10,opt,name=commit_errors,json=commitErrors,proto3" json:"commit_errors,omitempty"`
+	ChecksumErrors    int64                  `protobuf:"varint,11,opt,name=checksum_errors,json=checksumErrors,proto3" json:"checksum_errors,omitempty"`
+	ReadLatency       *Percentiles           `protobuf:"bytes,12,opt,name=read_latency,json=readLatency,proto3" json:"read_latency,omitempty"`
+	UfsLatency        *Percentiles           `protobuf:"bytes,13,opt,name=ufs_latency,json=ufsLatency,proto3" json:"ufs_latency,omitempty"`
+	RemoteBytes       int64                  `protobuf:"varint,14,opt,name=remote_bytes,json=remoteBytes,proto3" json:"remote_bytes,omitempty"`
+	UfsBytesForRemote int64                  `protobuf:"varint,15,opt,name=ufs_bytes_for_remote,json=ufsBytesForRemote,proto3" json:"ufs_bytes_for_remote,omitempty"`
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
 }
 
 func (x *ActivityStep) Reset() {
@@ -311,6 +313,20 @@ func (x *ActivityStep) GetUfsLatency() *Percentiles {
 		return x.UfsLatency
 	}
 	return nil
+}
+
+func (x *ActivityStep) GetRemoteBytes() int64 {
+	if x != nil {
+		return x.RemoteBytes
+	}
+	return 0
+}
+
+func (x *ActivityStep) GetUfsBytesForRemote() int64 {
+	if x != nil {
+		return x.UfsBytesForRemote
+	}
+	return 0
 }
 
 type Percentiles struct {
@@ -852,7 +868,7 @@ const file_overview_proto_rawDesc = "" +
 	"\bsince_ms\x18\x05 \x01(\x03R\asinceMs\x12&\n" +
 	"\x0fleader_since_ms\x18\x06 \x01(\x03R\rleaderSinceMs\x125\n" +
 	"\aworkers\x18\a \x03(\v2\x1b.millrace.v1.WorkerActivityR\aworkers\x12\x19\n" +
-	"\buntil_ms\x18\b \x01(\x03R\auntilMs\"\xa6\x04\n" +
+	"\buntil_ms\x18\b \x01(\x03R\auntilMs\"\xfa\x04\n" +
 	"\fActivityStep\x12\x19\n" +
 	"\bstart_ms\x18\x01 \x01(\x03R\astartMs\x12!\n" +
 	"\fbytes_served\x18\x02 \x01(\x03R\vbytesServed\x12\x1b\n" +
@@ -869,7 +885,9 @@ const file_overview_proto_rawDesc = "" +
 	"\x0fchecksum_errors\x18\v \x01(\x03R\x0echecksumErrors\x12;\n" +
 	"\fread_latency\x18\f \x01(\v2\x18.millrace.v1.PercentilesR\vreadLatency\x129\n" +
 	"\vufs_latency\x18\r \x01(\v2\x18.millrace.v1.PercentilesR\n" +
-	"ufsLatencyB\x16\n" +
+	"ufsLatency\x12!\n" +
+	"\fremote_bytes\x18\x0e \x01(\x03R\vremoteBytes\x12/\n" +
+	"\x14ufs_bytes_for_remote\x18\x0f \x01(\x03R\x11ufsBytesForRemoteB\x16\n" +
 	"\x14_ufs_bytes_for_reads\"h\n" +
 	"\vPercentiles\x12\x14\n" +
 	"\x05count\x18\x01 \x01(\x03R\x05count\x12\x15\n" +

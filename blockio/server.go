@@ -114,6 +114,11 @@ func (s *Server) Serve(ctx context.Context, l net.Listener) error {
 	}
 }
 
+type remoteKey struct{}
+
+// IsRemote reports whether a context is that of a request which has come over TCP, or stems from one.
+func IsRemote(ctx context.Context) bool { return ctx.Value(remoteKey{}) == true }
+
 // unixSendBuffer is the room that the kernel is asked for in bytes on their
 // way to a peer on this host: some frames. With its default, of less than one
 // page of a file, sender and receiver wake each other for every part of a
@@ -141,7 +146,7 @@ func (s *Server) serveConn(ctx context.Context, raw net.Conn) {
 		files:    map[uint32]*openFile{},
 	}
 	c.in = bufio.NewReaderSize(newSource(nc, c.push), readBufferSize)
-	if err := c.serve(ctx); err != nil {
+	if err := c.serve(context.WithValue(ctx, remoteKey{}, !peer.Local)); err != nil {
 		s.broke(raw, err)
 	}
 }

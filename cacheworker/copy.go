@@ -14,7 +14,7 @@ const copyShare = 4
 
 func (w *Worker) newCopier() *copier.Service {
 	return copier.New(copier.Config{
-		Origin: w.source, Tree: w.native, Sender: w.sender, Store: w.mounts.Store, Source: w.findMount, Target: w.copyTarget,
+		Origin: w.source, Tree: w.native, Sender: w.sender, Store: w.mounts.Store, Source: w.findMount, Target: w.copyTarget, Meter: w.writes,
 		Join: w.loader.Join, UntilStop: w.untilStop, Memory: int64(w.cfg.MaxInflightBytes) / copyShare, SpoolDir: w.deps.DataDir,
 	})
 }

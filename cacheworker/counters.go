@@ -85,8 +85,10 @@ func (c *counters) proto(t tier.Stats) *api.Counters {
 		ChecksumErrors: t.ChecksumErrors,
 		EvictedBytes:   t.EvictedBytes,
 
-		UfsBytesForReads: new(c.origins.UFSBytesForReads.Load()),
-		UfsLatency:       c.origins.UFSFirstByte.Counts(),
+		UfsBytesForReads:  new(c.origins.UFSBytesForReads.Load()),
+		UfsBytesForRemote: c.origins.UFSBytesForRemote.Load(),
+		RemoteBytes:       c.origins.RemoteBytes.Load(),
+		UfsLatency:        c.origins.UFSFirstByte.Counts(),
 	}
 }
 
@@ -116,6 +118,8 @@ func (c *counters) register(reg prometheus.Registerer, ahead *readahead.Tracker)
 		counterOf("expired_files_total", expiredHelp, prometheus.Labels{"result": "failed"}, &c.expiredFailed),
 		counterOf("ufs_read_bytes_total", "Bytes of files received from under-stores, retries included.", nil, &c.ufsBytes),
 		counterOf("miss_bytes_total", "Bytes fetched from under-stores for readers, read-ahead included, and not for load jobs.", nil, &c.origins.UFSBytesForReads),
+		counterOf("remote_bytes_total", "Bytes sent to readers on other hosts, or read from replicas there for readers here.", nil, &c.origins.RemoteBytes),
+		counterOf("remote_miss_bytes_total", "Bytes fetched from under-stores for readers on other hosts.", nil, &c.origins.UFSBytesForRemote),
 		counterOf("readahead_bytes_total", "Bytes fetched ahead of readers, within files and across them.", nil, &ahead.Fetched),
 		counterOf("readahead_used_bytes_total", "Bytes of read-ahead that readers came for. The rest was fetched in vain so far.", nil, &ahead.Used),
 		counterOf("ufs_list_bytes_total", "Bytes of listings received from under-stores.", nil, &c.ufsListBytes),

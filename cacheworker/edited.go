@@ -99,7 +99,9 @@ func (r *reader) readChunk(ctx context.Context, l *layout.Layout, p []byte, e bl
 			tracing.From(ctx).Note(tracing.UnderStore)
 			r.w.layouts.CountPage(r.t)
 			r.w.counters.pageMisses.Add(1)
-			r.w.counters.bypassedBytes.Add(part.Length)
+			if r.w.counters.bypassedBytes.Add(part.Length); r.req.Local && node.AreRemote(l.Places) {
+				r.w.counters.origins.RemoteBytes.Add(part.Length)
+			}
 			pages.Go(func() error {
 				return node.Read(ctx, p[part.Offset-e.Offset:][:part.Length], part.Offset, spans, l.Places)
 			})

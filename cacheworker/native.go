@@ -47,7 +47,7 @@ func (w *Worker) newNative() *native.Service {
 	return native.New(native.Config{CallLeader: w.masters.CallLeader, Peers: w.deps.Security.To(security.Worker), Replicas: replica.Config{
 		Worker: string(w.ID()), Domain: cmp.Or(w.cfg.FailureDomain, w.deps.BootID), Stall: w.cfg.UploadStall.Std(), Log: w.log,
 		Disks: diskset.New(disks...), Bound: w.keepsFiles,
-	}, UnderStore: w.mounts.Store, ReadCached: w.readCached, Sender: w.sender})
+	}, UnderStore: w.mounts.Store, ReadCached: w.readCached, Sender: w.sender, Meter: w.writes})
 }
 
 func (w *Worker) readCached(ctx context.Context, o *api.StoredObject, p []byte, off int64) int64 {

@@ -152,6 +152,9 @@ func (f *openFile) served(req blockio.ReadRequest, e block.Extent) {
 	if req.Extent.Offset == 0 {
 		f.w.ahead.Touched(f.t.FileID)
 	}
+	if !req.Local && (!forWorker(req) || req.Priority == blockio.PriorityRead) {
+		f.w.counters.origins.RemoteBytes.Add(e.Length)
+	}
 	if forWorker(req) {
 		f.w.counters.peerSent.Add(e.Length)
 		return

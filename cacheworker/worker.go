@@ -178,13 +178,13 @@ func New(cfg Config, deps Deps, log *slog.Logger, reg prometheus.Registerer) (*W
 	w.durable = durabledir.Open(durabledir.Config{
 		Path: cfg.DurableDir, DataDir: deps.DataDir, Worker: string(w.ID()), CacheDirs: w.cacheDirs(), Needed: w.keepsFiles, Log: log,
 	}, cfg.ExtraDurableDirs)
+	if err := w.openWrites(reg); err != nil {
+		return nil, err
+	}
 	w.native = w.newNative()
 	w.uploads = upload.New(upload.Config{Worker: string(w.ID()), Open: w.uploadTarget, Tree: w.native, Sender: w.sender})
 	w.localRights, w.modes = access.NewCache(w.masters.RightsOf), w.newModeGuard()
 	if err := w.openMissPath(reg); err != nil {
-		return nil, err
-	}
-	if err := w.openWrites(reg); err != nil {
 		return nil, err
 	}
 	return w, nil

@@ -130,6 +130,9 @@ func (w *Worker) Write(ctx context.Context, from blockio.Guest, head, data []byt
 	if err != nil {
 		return nil, err
 	}
+	if in.GetOp() == api.DraftOp_DRAFT_OP_WRITE && len(reply.GetFailure()) > 0 && !reply.GetLost() {
+		w.writes.CountFailure()
+	}
 	return proto.Marshal(reply)
 }
 

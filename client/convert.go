@@ -103,6 +103,7 @@ func countersOf(c *api.Counters) Counters {
 		ChecksumErrors: c.GetChecksumErrors(), EvictedBytes: c.GetEvictedBytes(),
 		OpensPassthrough: c.GetOpensPassthrough(), OpensCopy: c.GetOpensCopy(), RecoveryFiles: c.GetRecoveryFiles(),
 		UFSBytesForReads: c.FetchedForReads(), PassthroughBytes: c.GetPassthroughBytes(),
+		BytesWritten: c.GetBytesWritten(), Commits: c.GetCommits(), CommitErrors: c.GetCommitErrors(),
 	}
 }
 

@@ -59,12 +59,16 @@ type ActivityStep struct {
 	UFSBytesRead int64 `json:"ufs_bytes_read"`
 	// UFSBytesForReads is the part of those for readers, read-ahead included.
 	UFSBytesForReads int64 `json:"ufs_bytes_for_reads"`
+	// RemoteBytes went to readers from workers on other hosts, and UFSBytesForRemote is what these fetched
+	// for that. The difference was in other hosts' caches and replicas.
+	RemoteBytes       int64 `json:"remote_bytes"`
+	UFSBytesForRemote int64 `json:"ufs_bytes_for_remote"`
 
-	BytesWritten   int64 `json:"bytes_written"` // that workers received from writers
+	BytesWritten   int64 `json:"bytes_written"` // by writers and copy jobs
 	EvictedBytes   int64 `json:"evicted_bytes"`
 	Commits        int64 `json:"commits"`       // closes and fsyncs that stored a file
 	ReadErrors     int64 `json:"read_errors"`   // reads that a worker failed; another may have served them
-	CommitErrors   int64 `json:"commit_errors"` // closes and fsyncs that failed
+	CommitErrors   int64 `json:"commit_errors"` // writes, closes and fsyncs that failed
 	ChecksumErrors int64 `json:"checksum_errors"`
 	// ReadLatency is the time that workers took for a read, and UFSLatency the time until
 	// the first byte of an under-store.
@@ -110,7 +114,7 @@ func stepOf(s *api.ActivityStep) ActivityStep {
 	}
 	return ActivityStep{
 		Start: timeOrZero(s.GetStartMs()), BytesServed: s.GetBytesServed(), BytesHit: max(s.GetBytesServed()-missed, 0),
-		UFSBytesRead: s.GetUfsBytesRead(), UFSBytesForReads: missed,
+		UFSBytesRead: s.GetUfsBytesRead(), UFSBytesForReads: missed, RemoteBytes: s.GetRemoteBytes(), UFSBytesForRemote: s.GetUfsBytesForRemote(),
 		BytesWritten: s.GetBytesWritten(), EvictedBytes: s.GetEvictedBytes(), Commits: s.GetCommits(),
 		ReadErrors: s.GetReadErrors(), CommitErrors: s.GetCommitErrors(), ChecksumErrors: s.GetChecksumErrors(),
 		ReadLatency: percentilesOf(s.GetReadLatency()), UFSLatency: percentilesOf(s.GetUfsLatency()),

@@ -411,4 +411,9 @@ type Counters struct {
 	// PassthroughBytes sums the lengths of the files that were opened by passthrough. They
 	// are not in BytesServed.
 	PassthroughBytes int64 `json:"passthrough_bytes"`
+	// BytesWritten came from writers and copy jobs. Commits are the closes and fsyncs that stored a file, and
+	// CommitErrors the writes, closes and fsyncs that failed.
+	BytesWritten int64 `json:"bytes_written"`
+	Commits      int64 `json:"commits"`
+	CommitErrors int64 `json:"commit_errors"`
 }

@@ -26,7 +26,7 @@ func newMetrics(s *Service, capacity int64, reg prometheus.Registerer) (*metrics
 		return reg.Register(prometheus.NewCounterFunc(prometheus.CounterOpts{Name: name, Help: help, ConstLabels: labels}, func() float64 { return float64(v.Load()) }))
 	}
 	commits := func(result string, v *atomic.Int64) error {
-		const help = "Closes and fsyncs of written files: stored, refused since the file had changed, or failed."
+		const help = "Closes and fsyncs of written files: stored, refused since the file had changed, or failed. A failed write counts as failed too."
 		return counter("millrace_worker_commits_total", help, prometheus.Labels{"result": result}, v)
 	}
 	gauge := func(name, help string, value func() int64) error {
@@ -34,7 +34,7 @@ func newMetrics(s *Service, capacity int64, reg prometheus.Registerer) (*metrics
 	}
 	return m, errors.Join(
 		commits("ok", &m.ok), commits("conflict", &m.conflict), commits("failed", &m.failed), reg.Register(m.seconds),
-		counter("millrace_worker_written_bytes_total", "Bytes received from writers.", nil, &m.written),
+		counter("millrace_worker_written_bytes_total", "Bytes received from writers in all modes, or stored by copy jobs.", nil, &m.written),
 		gauge("millrace_worker_drafts", "Files that are being written.", func() int64 { return int64(len(s.all())) }),
 		gauge("millrace_worker_draft_bytes", "Disk space taken by the files that are being written.", s.disk.Used),
 		gauge("millrace_worker_recovery_files", "Files that could not be stored, and are kept in the recovery directory.", s.RecoveryFiles),
@@ -58,6 +58,15 @@ func (m *metrics) committed(err error, took time.Duration) {
 		m.failed.Add(1)
 	}
 }
+
+// CountWritten enters bytes that were written past this service: to a tree, or by a copy job.
+func (s *Service) CountWritten(n int64) { s.metrics.written.Add(n) }
+
+// CountCommit enters how such a file has ended.
+func (s *Service) CountCommit(err error, took time.Duration) { s.metrics.committed(err, took) }
+
+// CountFailure enters a write that has failed before its commit.
+func (s *Service) CountFailure() { s.metrics.failed.Add(1) }
 
 // Totals returns the bytes that were received from writers, and how many commits were
 // stored and how many failed.

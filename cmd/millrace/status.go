@@ -30,11 +30,11 @@ func newStatusCommand(a *app) *cobra.Command {
 			}
 			st, err := fetchStatus(cmd.Context(), cl, wait.Std())
 			var unstored []client.RecoveryFile
-			hitRatio := "-"
+			var recent client.ActivityStep
 			if err == nil {
 				unstored = health.RecoveryFiles(cmd.Context(), cl, st)
 				if a.output != "json" && st.Leader != "" {
-					hitRatio = recentHitRatio(cmd.Context(), cl)
+					recent = recentReads(cmd.Context(), cl)
 				}
 			}
 			if err = errors.Join(err, cl.Close()); err != nil {
@@ -47,7 +47,7 @@ func newStatusCommand(a *app) *cobra.Command {
 					Recovery []client.RecoveryFile `json:"recovery,omitempty"`
 				}{st, unstored})
 			}
-			return cmp.Or(printStatus(a.printer, st, hitRatio), printUnstored(a.printer, st, unstored))
+			return cmp.Or(printStatus(a.printer, st, &recent), printUnstored(a.printer, st, unstored))
 		},
 	}
 	c.Flags().Var(&wait, "wait", "wait up to this long for the cluster to serve reads, then fail")
@@ -65,19 +65,21 @@ func fetchStatus(ctx context.Context, cl *client.Client, wait time.Duration) (*c
 	return launch.WaitServing(ctx, cl)
 }
 
-// recentHitRatio asks the leader, since only that knows what clients read from local files.
-func recentHitRatio(ctx context.Context, c *client.Client) string {
+// recentReads asks the leader, since only that knows what clients read from local files.
+func recentReads(ctx context.Context, c *client.Client) (sum client.ActivityStep) {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
 	activity, _ := c.Activity(ctx) // the status is shown without it too
-	var served, missed int64
 	for _, step := range activity.Steps {
-		served, missed = served+step.BytesServed, missed+step.UFSBytesForReads
+		sum.BytesServed += step.BytesServed
+		sum.UFSBytesForReads += step.UFSBytesForReads
+		sum.RemoteBytes += step.RemoteBytes
+		sum.UFSBytesForRemote += step.UFSBytesForRemote
 	}
-	return hitRatioText(float64(served), float64(missed))
+	return sum
 }
 
-func printStatus(out *printer, st *client.Status, hitRatio string) error {
+func printStatus(out *printer, st *client.Status, recent *client.ActivityStep) error {
 	t := out.table()
 	t.row("cluster", st.ClusterID)
 	serving := "yes"
@@ -132,17 +134,26 @@ func printStatus(out *printer, st *client.Status, hitRatio string) error {
 	if err := printSecurity(out, st.Security); err != nil {
 		return err
 	}
-	t = out.section("COUNTER", "")
-	c := st.Counters
-	t.row("hit ratio, last 15 min", hitRatio)
-	t.row("bytes served", sizeText(c.BytesServed))
+	return printCounters(out, &st.Counters, recent)
+}
+
+func printCounters(out *printer, c *client.Counters, recent *client.ActivityStep) error {
+	hits := max(recent.BytesServed-recent.UFSBytesForReads, 0)
+	remote := min(max(recent.RemoteBytes-recent.UFSBytesForRemote, 0), hits)
+	t := out.section("COUNTER", "")
+	t.row("hit ratio, last 15 min", hitRatioText(float64(recent.BytesServed), float64(recent.UFSBytesForReads)))
+	t.row("  read from the same host", sizeText(hits-remote))
+	t.row("  from other hosts", sizeText(remote))
+	t.row("  from under-stores", sizeText(recent.BytesServed-hits))
+	t.row("bytes served", sizeText(c.BytesServed+c.PassthroughBytes))
+	t.row("bytes written", sizeText(c.BytesWritten))
+	t.row("commits", countText(c.Commits))
+	t.row("failed writes", countText(c.CommitErrors))
 	t.row("under-store bytes", sizeText(c.UFSBytesRead))
 	t.row("under-store listings", sizeText(c.UFSListBytes))
 	for _, op := range slices.Sorted(maps.Keys(c.UFSRequests)) {
 		t.row("under-store "+op, countText(c.UFSRequests[op]))
 	}
-	t.row("page hits", countText(c.PageHits))
-	t.row("page misses", countText(c.PageMisses))
 	t.row("opens by passthrough", countText(c.OpensPassthrough))
 	t.row("opens copied", countText(c.OpensCopy))
 	t.row("evicted", sizeText(c.EvictedBytes))

@@ -133,9 +133,9 @@ func (f *topFrame) tables(out *printer) error {
 	rate := func(v float64) string { return sizeText(int64(v)) + "/s" }
 	often := func(v float64) string { return fmt.Sprintf("%.1f/s", v) }
 	t := out.section()
-	t.row("served", rate(f.Served), "hit ratio", f.hitText())
+	t.row("served", rate(f.Served+f.Passed), "hit ratio", f.hitText())
 	t.row("fetched", rate(f.Fetched), "under-store requests", often(f.Requests))
-	t.row("saved", rate(max(f.Served-f.Fetched, 0)), "opens by passthrough", often(f.Passthrough))
+	t.row("saved", rate(max(f.Served+f.Passed-f.Fetched, 0)), "opens by passthrough", often(f.Passthrough))
 	t.row("evicted", rate(f.Evicted), "opens copied", often(f.Copied))
 	err := t.flush()
 	if len(f.Jobs) > 0 {

@@ -215,7 +215,7 @@ func (p *primary) finish(r *progress, err error) {
 		if n.tasks.Life.Err() != nil {
 			err = ErrStopping
 		} else if r == p.replicas[0] || n.peers.fail(r.place.GetWorker()) {
-			n.Log.Warn("a replica has failed; writers go on in another segment", "segment", p.id, "err", err)
+			n.Log.Warn("a replica has failed; writers continue in another segment", "segment", p.id, "err", err)
 		}
 		n.holds.retire(p)
 	}

@@ -57,6 +57,17 @@ func (n *Node) Read(ctx context.Context, p []byte, offset int64, spans []block.S
 	return nil
 }
 
+// AreRemote reports whether most of some segments have no replica in this failure domain.
+func (n *Node) AreRemote(places map[uint64]*api.SegmentPlaces) bool {
+	near := 0
+	for _, of := range places {
+		if of.GetInline() != nil || slices.ContainsFunc(of.GetReplicas(), func(at *api.ReplicaPlace) bool { return at.GetDomain() == n.Domain }) {
+			near++
+		}
+	}
+	return 2*near < len(places)
+}
+
 func (n *Node) readReplicated(ctx context.Context, of *api.SegmentPlaces, p []byte, offset int64, spans []block.Span) error {
 	last := slices.MaxFunc(spans, func(a, b block.Span) int { return cmp.Compare(a.Reach(), b.Reach()) })
 	return n.fromAny(ctx, of, last.Reach(), func(ctx context.Context, at *api.ReplicaPlace) error {

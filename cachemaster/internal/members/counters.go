@@ -44,6 +44,9 @@ func AddCounters(sum, c *api.Counters) {
 	sum.EvictedBytes += c.GetEvictedBytes()
 	sum.OpensPassthrough += c.GetOpensPassthrough()
 	sum.OpensCopy += c.GetOpensCopy()
+	sum.BytesWritten += c.GetBytesWritten()
+	sum.Commits += c.GetCommits()
+	sum.CommitErrors += c.GetCommitErrors()
 	sum.RecoveryFiles += c.GetRecoveryFiles()
 }
 

@@ -17,6 +17,7 @@ import (
 	"context"
 	"strings"
 	"sync"
+	"time"
 
 	"golang.org/x/sync/errgroup"
 	"golang.org/x/sync/semaphore"
@@ -62,6 +63,9 @@ type Config struct {
 	// UntilStop returns a context that also ends when the worker stops.
 	UntilStop func(context.Context) (_ context.Context, release func())
 
+	// Meter counts what is not written to the Tree, which counts for itself.
+	Meter native.Meter
+
 	Memory   int64
 	SpoolDir string // for manifests on their way
 }
@@ -102,9 +106,14 @@ func (s *Service) RunCopyTask(task *api.CopyTask, stream grpc.ServerStreamingSer
 		g.Go(func() error {
 			f := &file{s: s, job: task.GetJobId(), pace: pace, verify: task.GetVerify(), ignoreETag: task.GetIgnoreEtags(), target: item.GetTarget()}
 			f.progress = func(n int64) { _ = send(&api.LoadResult{Number: item.GetNumber(), LoadedBytes: n, Partial: true}) } // the last send tells
-			err := f.copyItem(running, item)
+			began, err := time.Now(), f.copyItem(running, item)
 			if running.Err() != nil {
 				return running.Err() // the task was abandoned; nothing is known of the item
+			}
+			if !f.target.GetTree() && (f.written || err != nil) {
+				if s.cfg.Meter.CountCommit(err, time.Since(began)); err == nil {
+					s.cfg.Meter.CountWritten(f.size)
+				}
 			}
 			return send(f.result(item.GetNumber(), err))
 		})

@@ -96,9 +96,13 @@ func (d *draft) beginCommit(ctx context.Context, r Request, data []byte, wanted 
 	}
 	err := d.explain(d.write(ctx, r, data))
 	if err != nil && !d.outlasts(r, err) {
+		if !errors.Is(err, errPending) && !endsOnlyAttempt(err) {
+			d.s.meter.CountCommit(err, 0)
+		}
 		return nil, err
 	}
 	life, cancel := context.WithCancel(d.s.commits.Life)
+	began := time.Now()
 	a := &committing{number: d.number, wanted: time.AfterFunc(wanted, cancel), done: make(chan struct{}), outcome: outcome{err: err}}
 	d.ending = d.s.commits.Start(func() {
 		defer close(a.done)
@@ -109,6 +113,9 @@ func (d *draft) beginCommit(ctx context.Context, r Request, data []byte, wanted 
 			if a.err = d.explain(a.err); a.err != nil && life.Err() != nil { // the writer or this worker was paused
 				a.err = attemptError{a.err}
 			}
+		}
+		if !endsOnlyAttempt(a.err) { // else another worker will tell
+			d.s.meter.CountCommit(a.err, time.Since(began))
 		}
 		if a.staged, a.retained = d.staging != nil, d.outlasts(r, a.err); a.retained {
 			d.reopen()

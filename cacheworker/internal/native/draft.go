@@ -123,6 +123,7 @@ func (d *draft) write(ctx context.Context, r Request, data []byte) error {
 	} else if err != nil {
 		return err
 	}
+	d.s.meter.CountWritten(e.Length)
 	d.reach, d.written, d.scattered, d.shortage = max(d.reach, e.End()), e.End(), d.scattered || e.Offset < d.written, shortage{}
 	return nil
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"log/slog"
 	"sync"
+	"time"
 
 	lru "github.com/hashicorp/golang-lru/v2"
 	"golang.org/x/sync/semaphore"
@@ -35,6 +36,13 @@ type Config struct {
 	// ReadCached fills the beginning of p with what workers have cached of an origin, and returns its length.
 	ReadCached func(ctx context.Context, origin *api.StoredObject, p []byte, off int64) int64
 	Sender     *sender.Sender
+	Meter      Meter
+}
+
+// Meter counts writes.
+type Meter interface {
+	CountWritten(n int64)
+	CountCommit(err error, took time.Duration)
 }
 
 // Service is safe for concurrent use.
@@ -50,6 +58,7 @@ type Service struct {
 	peers      peers
 	space      space
 	sender     *sender.Sender
+	meter      Meter
 	commits    *gopool.Owner
 	located    *lru.Cache[versionKey, located]
 
@@ -63,7 +72,7 @@ type Service struct {
 func New(cfg Config) *Service {
 	s := &Service{callLeader: cfg.CallLeader, readCached: cfg.ReadCached, commits: gopool.NewOwner(idleGoroutines), drafts: make(map[string]*draft), slots: fairshare.New(writes.MaxDrafts)}
 	s.peers.through, s.underStore, s.copying = cfg.Peers, cfg.UnderStore, semaphore.NewWeighted(maxCopyChunks)
-	s.sender = cfg.Sender
+	s.sender, s.meter = cfg.Sender, cfg.Meter
 	s.outcomes, _ = lru.New[string, outcome](maxOutcomes)   // fails for a size below one only
 	s.located, _ = lru.New[versionKey, located](maxLocated) // likewise
 	s.session = session.NewKeeper(cfg.CallLeader, func(ctx context.Context, cc *grpc.ClientConn) (uint64, error) {

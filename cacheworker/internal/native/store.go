@@ -8,6 +8,7 @@ import (
 
 	"millrace/api"
 	"millrace/block"
+	"millrace/cacheworker/internal/origin"
 	"millrace/internal/objmeta"
 	"millrace/ufs"
 )
@@ -16,15 +17,14 @@ import (
 func (s *Service) Store(volume uint64) ufs.Store { return store{s: s, volume: volume} }
 
 // Locate asks where the bytes e of a version are, which also checks the reader's right to it. The
-// store is for reading these, and does not ask again unless they have moved. The object is nil if
-// they are in segments.
-func (s *Service) Locate(ctx context.Context, volume uint64, obj ufs.Object, e block.Extent) (ufs.Store, *api.StoredObject, error) {
+// store is for reading these, and does not ask again unless they have moved.
+func (s *Service) Locate(ctx context.Context, volume uint64, obj ufs.Object, e block.Extent) (ufs.Store, origin.Location, error) {
 	last, ok := s.located.Get(versionKey{volume, obj.Path, obj.Tag, obj.Signature, obj.Length})
 	reply, err := last.reply, error(nil)
 	if !ok || e.IsEmpty() || last.Intersect(e) != e || time.Since(last.at) > locatedFor {
 		reply, err = s.locate(ctx, volume, obj, e)
 	}
-	return store{s, volume, reply}, reply.GetObject(), err
+	return store{s, volume, reply}, origin.Location{Object: reply.GetObject(), Remote: s.Node.AreRemote(reply.GetPlaces())}, err
 }
 
 // Extents asks where the bytes e of a ticket's version are. The answer also serves the Locate that follows.

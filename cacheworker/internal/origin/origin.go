@@ -116,6 +116,9 @@ type Counters struct {
 	// Requests to peers, by their outcome.
 	PeerServed, PeerMissing, PeerFailed atomic.Int64
 
-	UFSBytesForReads atomic.Int64 // for readers or their read-ahead
-	UFSFirstByte     latency.Recorder
+	UFSBytesForReads  atomic.Int64 // for readers or their read-ahead
+	UFSBytesForRemote atomic.Int64 // of those, for other hosts
+	// RemoteBytes were sent to readers on other hosts, or read from replicas there for readers here.
+	RemoteBytes  atomic.Int64
+	UFSFirstByte latency.Recorder
 }

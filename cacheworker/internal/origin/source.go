@@ -6,6 +6,7 @@ import (
 
 	"millrace/api"
 	"millrace/block"
+	"millrace/blockio"
 	"millrace/cacheworker/internal/admit"
 	"millrace/internal/errs"
 	"millrace/ufs"
@@ -14,8 +15,13 @@ import (
 // Trees are those of native under-stores, and those that lie over under-stores with write-back.
 type Trees interface {
 	// Locate checks the reader's right to a version, and returns a store for its bytes e.
-	// These will come from the object, unless that is nil.
-	Locate(ctx context.Context, volume uint64, obj ufs.Object, e block.Extent) (ufs.Store, *api.StoredObject, error)
+	Locate(ctx context.Context, volume uint64, obj ufs.Object, e block.Extent) (ufs.Store, Location, error)
+}
+
+// Location says where bytes of a tree are.
+type Location struct {
+	Object *api.StoredObject // nil if they are in segments
+	Remote bool              // those are on other hosts
 }
 
 // source is what has a version at first hand.
@@ -23,6 +29,8 @@ type source struct {
 	store   ufs.Store
 	share   *admit.Share
 	checked bool // the leader has confirmed the version
+	// segments says that the bytes are on the workers' disks, and remote that these are of other hosts.
+	segments, remote bool
 	// origin is the object that a file of a snapshot stands for; else nil.
 	origin *api.StoredObject
 }
@@ -58,18 +66,33 @@ func (u *UnderStore) fromUnderStore(ctx context.Context, mount uint64, use func(
 
 // fromTree needs nothing of the under-store for bytes that are in segments.
 func (u *UnderStore) fromTree(ctx context.Context, t *block.Ticket, e block.Extent, use func(source) error) error {
-	tree, object, err := u.cfg.Trees.Locate(ctx, t.MountID, objectOf(t), e)
+	tree, at, err := u.cfg.Trees.Locate(ctx, t.MountID, objectOf(t), e)
+	s, mount := source{store: tree, share: &u.segments, checked: true, segments: at.Object == nil, remote: at.Remote}, t.MountID
 	switch {
 	case err != nil:
 		return err
-	case object.GetMount() != 0:
-		return u.fromUnderStore(ctx, object.GetMount(), func(below source) error { return use(source{tree, below.share, true, object}) })
+	case at.Object.GetMount() != 0:
+		s.origin, mount = at.Object, at.Object.GetMount()
 	case u.cfg.Mounts.Spec(t.MountID).GetUri() == ufs.NativeURI:
-		tree = u.cfg.Watch.Store(tree, t.MountID) // the segments are this under-store
+		s.store = u.cfg.Watch.Store(tree, t.MountID) // the segments are this under-store
+	case s.segments:
+		return use(s)
+	}
+	return u.fromUnderStore(ctx, mount, func(below source) error {
+		s.share = below.share
+		return use(s)
+	})
+}
+
+// count enters n bytes that were read for a reader.
+func (s source) count(ctx context.Context, c *Counters, n int64) {
+	switch remote := blockio.IsRemote(ctx); {
+	case !s.segments && remote:
+		c.UFSBytesForRemote.Add(n)
 		fallthrough
-	case object != nil:
-		return u.fromUnderStore(ctx, t.MountID, func(below source) error { return use(source{tree, below.share, true, nil}) })
-	default:
-		return use(source{tree, &u.segments, true, nil})
+	case !s.segments:
+		c.UFSBytesForReads.Add(n)
+	case s.remote && !remote: // else they count when they are sent
+		c.RemoteBytes.Add(n)
 	}
 }

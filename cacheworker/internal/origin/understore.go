@@ -117,7 +117,7 @@ func (u *UnderStore) read(ctx context.Context, s source, req Request, sink Sink)
 
 	pauses := wait.Doubling(firstCutPause, maxCutPause, 0.5)
 	for cuts := 0; ; cuts++ {
-		got, cut, err := u.receive(ctx, s.store, req.Skip(n), permit, w)
+		got, cut, err := u.receive(ctx, s, req.Skip(n), permit, w)
 		n += got
 		if err == nil || !cut || errs.KindOf(err) != errs.Unavailable || cuts == maxCuts {
 			return n, err
@@ -134,9 +134,9 @@ func (u *UnderStore) read(ctx context.Context, s source, req Request, sink Sink)
 
 // receive makes one request and writes its pages as they arrive. cut says that the error
 // came after the response had begun.
-func (u *UnderStore) receive(ctx context.Context, store ufs.Store, req Request, permit *admit.Permit, w Writer) (n int64, cut bool, err error) {
+func (u *UnderStore) receive(ctx context.Context, s source, req Request, permit *admit.Permit, w Writer) (n int64, cut bool, err error) {
 	described := reading{asked: time.Now()}
-	body, err := u.request(ctx, store, req, &described.metadata)
+	body, err := u.request(ctx, s.store, req, &described.metadata)
 	if err != nil {
 		return 0, false, err
 	}
@@ -156,7 +156,7 @@ func (u *UnderStore) receive(ctx context.Context, store ufs.Store, req Request, 
 		}
 		if !req.Priority.Background() {
 			u.cfg.Semaphore.NoteReader()
-			u.cfg.Counters.UFSBytesForReads.Add(part.Length)
+			s.count(ctx, u.cfg.Counters, part.Length)
 		}
 		if err := w.Write(part.Offset, data); err != nil {
 			return n, false, err

@@ -282,6 +282,55 @@ describe("an open cluster", () => {
   });
 });
 
+describe("a cluster that keeps files", () => {
+  const { cluster, visit } = suite(async (cluster) => {
+    cluster.write("cold", 2 * MiB);
+    await cluster.up();
+  });
+
+  it("counts the reads and writes of every mode", async (t) => {
+    const directory = () => `file://${fs.mkdtempSync(`${cluster.dir}/store-`)}`;
+    await cluster.run("ufs", "add", "/native", "native:");
+    await cluster.run("ufs", "add", "/small", "native:", "--ufs-opt", "quota_bytes=1KiB");
+    await cluster.run("ufs", "add", "/back", directory(), "--ufs-opt", "write=back");
+    await cluster.run("ufs", "add", "/through", directory(), "--ufs-opt", "write=through");
+    for (const size of [1, 8]) fs.writeFileSync(`${cluster.dir}/${size}`, Buffer.alloc(size * MiB, "x"));
+    await cluster.run("put", "8", "/native/d/f");
+    await cluster.run("put", "1", "/through/f");
+    await assert.rejects(cluster.run("put", "8", "/small/f"));
+    await cluster.run("load", "/cold"); // which waits until the file is old enough to be cached
+    await cluster.run("free", "/cold", "/native");
+    await cluster.run("cat", "/native/d/f");
+    const elsewhere = Object.assign(Object.create(cluster), {
+      env: { ...cluster.env, MILLRACE_CLUSTER_HOST_ID: "other" },
+    });
+    await elsewhere.run("cat", "/cold"); // from the under-store, although another host has fetched it
+    await elsewhere.run("cat", "/cold", "/cold");
+    await cluster.run("copy", "/native/d", "/through/d");
+    // The next upload of a file begins a minute after the first.
+    await cluster.run("copy", "/native/d", "/back/d");
+    await cluster.run("flush", "/back");
+    await cluster.run("put", "1", "/back/d/f");
+
+    const user = await visit(t, "/");
+    // What is written through to a directory is read back, and the copy there also stores two manifests.
+    for (const text of [/Hit ratio85%/, /Served14\sMiB/, /Fetched13\sMiB/, /Saved1024\sKiB/]) await user.sees(text);
+    for (const [region, texts] of Object.entries({
+      "Read from": [/The reader's host8.0\sMiB/, /Other hosts4.0\sMiB/, /Under-stores2.0\sMiB/],
+      "Writes and evictions": [/Written26\sMiB/, /Commits7$/],
+      Errors: [/Failed reads0/, /Failed writes1$/],
+      "Durable space": [/^9.0\sMiB of files/, /Pending uploads1.0\sMiB/, /Oldest\d+\s(s|min)/, /Failed attempts0/],
+    })) {
+      for (const text of texts) await user.sees(text, region);
+    }
+    await user.inspects("durable");
+    const status = await cluster.run("status");
+    for (const row of [/same host +8.0 MiB/, /other hosts +4.0 MiB/, /bytes written +26 MiB/, /failed writes +1\n/]) {
+      assert.match(status, row);
+    }
+  });
+});
+
 describe("three masters that require security", () => {
   const { cluster, visit } = suite(async (cluster) => {
     cluster.write("hers/a", 5);
@@ -311,6 +360,10 @@ describe("three masters that require security", () => {
     await user.presses("button", "Sign in");
     await user.sees("hers/");
     assert.doesNotMatch(await user.page.innerText("main"), /hidden|Load|Free/);
+    await user.presses("link", "Overview");
+    const [probe] = await Promise.all([user.page.waitForResponse(/probe=true/), user.presses("button", "Check now")]);
+    assert.doesNotMatch(await probe.text(), /warning|problem/);
+    await user.presses("link", "Files");
     await cluster.run("masters", "transfer");
     await user.presses("link", "hers/");
     await user.presses("button", "Load");

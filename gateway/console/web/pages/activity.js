@@ -6,7 +6,7 @@
 import { chart, units } from "../chart.js";
 import { h } from "../dom.js";
 import { bytes, count, duration, latency, percent, sum, time } from "../format.js";
-import { card, empty, figures } from "../widgets.js";
+import { card, empty, figures, gauge } from "../widgets.js";
 
 /** @typedef {Types["ActivityStep"]} Step */
 /** @typedef {{[K in keyof Step]: Step[K] extends number ? K : never}[keyof Step]} Sum */
@@ -25,19 +25,27 @@ const percentile = (label, tone, key) => ({
 });
 
 /** Small figures above a chart. @param {Record<string, string>} all */
-const stats = (all) =>
+export const stats = (all) =>
   h(
     "dl.stats",
     {},
     Object.entries(all).map(([label, value]) => h("div", {}, h("dt", {}, label), h("dd", {}, value))),
   );
 
-/** @param {Types["Activity"]} activity @param {Element} beside The card next to the throughput. */
-export function activityView(activity, beside) {
+/** @param {Types["Activity"]} activity @param {Element} cache @param {Element | false} durable Their cards. */
+export function activityView(activity, cache, durable) {
   const total = (/** @type {Sum} */ key) => sum(activity.steps, (step) => step[key]);
   const period = `in the last ${duration((activity.steps.length * activity.step_ms) / 1000)}`;
   const [served, fetched] = [total("bytes_served"), total("ufs_bytes_read")];
   const hit = Math.max(served - total("ufs_bytes_for_reads"), 0);
+  const remote = Math.min(Math.max(total("remote_bytes") - total("ufs_bytes_for_remote"), 0), hit);
+  const sources = served
+    ? [
+        gauge("The reader's host", hit - remote, served),
+        gauge("Other hosts", remote, served),
+        gauge("Under-stores", served - hit, served),
+      ]
+    : empty("workers", "No reads");
   const throughput =
     served + fetched > 0
       ? chart(
@@ -50,7 +58,7 @@ export function activityView(activity, beside) {
   const writes = [
     stats({
       Written: bytes(total("bytes_written")),
-      "Files stored": count(total("commits")),
+      Commits: count(total("commits")),
       Evicted: bytes(total("evicted_bytes")),
     }),
     total("bytes_written") + total("evicted_bytes") > 0
@@ -83,7 +91,8 @@ export function activityView(activity, beside) {
       ["Served", bytes(served), period],
       ["Fetched", bytes(fetched), "for readers and loads"],
     ),
-    h("div.split", {}, card("Throughput", throughput), beside),
+    h("div.split", {}, card("Throughput", throughput), card("Read from", sources)),
+    h("div.cards", {}, cache, durable),
     h("div.trio", {}, latencyCard(activity), card("Writes and evictions", writes), card("Errors", errors)),
     gaps(activity),
   ];

@@ -4,12 +4,13 @@
 
 import { get } from "../api.js";
 import { h } from "../dom.js";
-import { bytes, capital, duration, plural, sum } from "../format.js";
+import { bytes, capital, count, duration, plural, sum } from "../format.js";
 import { icon } from "../icons.js";
 import { button, card, gauge, heading, notice, shown } from "../widgets.js";
-import { activityView } from "./activity.js";
+import { activityView, stats } from "./activity.js";
 import { jobTable } from "./jobtable.js";
 import { isUp, media, noWorkers } from "./workers.js";
+import { age } from "./writeback.js";
 
 /** @type {import("../main.js").Page} */
 export function overview({ scope, status }) {
@@ -49,7 +50,11 @@ export function overview({ scope, status }) {
       shown(health, (found) => findings(found, button("Check now", probe, { symbol: "again", disabled: probing }))),
     ),
     shown(activity, (data) =>
-      activityView(data, card("Cache", shown(status, cacheUsage), h("a", { href: "#/workers" }, "All workers"))),
+      activityView(
+        data,
+        card("Cache", shown(status, cacheUsage), h("a", { href: "#/workers" }, "All workers")),
+        durableCard(status.data),
+      ),
     ),
     card(
       "Latest load jobs",
@@ -129,4 +134,25 @@ function cacheUsage(status) {
         sum(tiers, (tier) => tier.pin_limit_bytes ?? 0),
       ),
   ];
+}
+
+/** The space of native and write-back files, and what waits for its upload. @param {Types["Status"] | undefined} status */
+function durableCard(status) {
+  const stores = status?.native?.ufs ?? [];
+  if (!status || stores.length === 0) return false;
+  const disks = status.workers.filter(isUp).flatMap(({ durable }) => durable ?? []);
+  const [stored, free] = [sum(stores, (u) => u.stored_bytes), sum(disks, (d) => d.free_bytes)];
+  const backlogs = stores.flatMap(({ backlog }) => backlog ?? []);
+  const oldest = backlogs.flatMap((b) => b.oldest ?? []).sort((a, b) => Date.parse(a) - Date.parse(b))[0];
+  const figures = [
+    h("p", {}, h("span.value", {}, bytes(sum(stores, (u) => u.live_bytes))), h("span.note", {}, " of files")),
+    gauge("With all replicas", stored, stored + free),
+    backlogs.length > 0 &&
+      stats({
+        "Pending uploads": bytes(sum(backlogs, (b) => b.bytes)),
+        Oldest: age(oldest),
+        "Failed attempts": count(sum(backlogs, (b) => b.failed_attempts)),
+      }),
+  ];
+  return card("Durable space", h("div.stack", {}, figures), h("a", { href: "#/mounts" }, "All under-stores"));
 }

@@ -37,7 +37,8 @@ export function writeBackCards(scope) {
 }
 
 /** @param {string | null | undefined} since */
-const age = (since) => (since ? duration(Math.max(Math.round((Date.now() - Date.parse(since)) / 1000), 0)) : "–");
+export const age = (since) =>
+  since ? duration(Math.max(Math.round((Date.now() - Date.parse(since)) / 1000), 0)) : "–";
 
 /** @param {Backlog[]} backlogs */
 const backlogTable = (backlogs) =>
