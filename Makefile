@@ -84,6 +84,12 @@ proto: $(TOOLS)/buf $(TOOLS)/protoc-gen-go ## generate the Go code of api/*.prot
 	cd api && $(TOOLS)/buf format -w && PATH="$(TOOLS):$$PATH" $(TOOLS)/buf generate
 	cd csi/registration && PATH="$(TOOLS):$$PATH" $(TOOLS)/buf generate --template ../../api/buf.gen.yaml
 
+.PHONY: reference
+reference: ## generate docs/reference and docs/openapi.json; as root, for the metrics of a mount
+	$(GO) test ./cmd/millrace -run TestDefaultFile -update
+	$(GO) test ./cmd/millrace ./gateway/console -run 'TestReference|TestOpenAPI' -update
+	$(MAKE) test-go PKG=./test/observe TEST_FLAGS='-run TestMetricsReference -update'
+
 # What wheels and packages are built for.
 ARCHS ?= amd64 arm64
 GO_ARCHS = $(subst x86_64,amd64,$(subst aarch64,arm64,$(ARCHS)))

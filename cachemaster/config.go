@@ -39,7 +39,7 @@ type Config struct {
 	// RaftElectionTimeout is how long an election may take before the next one
 	// begins.
 	RaftElectionTimeout size.Duration `toml:"raft_election_timeout"`
-	// RaftLeaderLeaseTimeout is how long a leader goes on leading without
+	// RaftLeaderLeaseTimeout is how long a leader keeps leading without
 	// hearing from a majority.
 	RaftLeaderLeaseTimeout size.Duration `toml:"raft_leader_lease_timeout"`
 	// RaftCommitTimeout is how long a leader without new entries waits before
@@ -49,7 +49,7 @@ type Config struct {
 	// takes a snapshot. With large native under-stores it waits for more.
 	RaftSnapshotEntries uint64 `toml:"raft_snapshot_entries"`
 	// RaftSnapshotInterval is how often a master checks whether a snapshot is
-	// due. Each pause is drawn anew between this time and its double. It
+	// due. Each pause is drawn at random between this time and its double. It
 	// bounds the log during a burst of changes.
 	RaftSnapshotInterval size.Duration `toml:"raft_snapshot_interval"`
 	// RaftTrailingEntries is how many log entries a master keeps behind a

@@ -60,7 +60,7 @@ func TestJobThatDidNotStay(t *testing.T) {
 	j := c.await(t, id)
 	wantJob(t, j, api.JobState_JOB_STATE_FAILED,
 		&api.JobSums{Listed: 4, Loaded: 2, Failed: 2}, &api.JobSums{Listed: 100, Loaded: 40, Failed: 60})
-	for _, want := range []string{"loaded 40 B of 100 B: the cache has room for ", "2 of 4 files failed; the first: /m/d/f001: "} {
+	for _, want := range []string{"loaded 40 B of 100 B: the cache has space for ", "2 of 4 files failed; the first: /m/d/f001: "} {
 		if !strings.Contains(j.GetError(), want) {
 			t.Errorf("error %q does not say %q", j.GetError(), want)
 		}
@@ -136,7 +136,7 @@ func TestJobFindsRoom(t *testing.T) {
 	id := c.submit(t, "/d")
 	wantJob(t, c.await(t, id), api.JobState_JOB_STATE_FAILED,
 		&api.JobSums{Listed: 4, Loaded: 3, Failed: 1}, &api.JobSums{Listed: 100, Loaded: 70, Failed: 30})
-	if d := cmp.Diff([]string{"/d/f002: no room in the cache of worker w1"}, c.failed(t, id)); d != "" || asked != 2 {
+	if d := cmp.Diff([]string{"/d/f002: no free space in the cache of worker w1"}, c.failed(t, id)); d != "" || asked != 2 {
 		t.Errorf("asked %d times, %s", asked, d)
 	}
 	if d := cmp.Diff([]string{"d", ""}, w.expected); d != "" {

@@ -89,7 +89,7 @@ func TestJobNamesAllThatFailed(t *testing.T) {
 	}
 	want := []string{
 		"/d/f000: it was told to fail", "/d/f001a: permission denied", "/d/f001b: it is a device",
-		"/d/f004: no room in the cache of worker w1", "/d/z: permission denied", "/gone: not found", "/none: not found",
+		"/d/f004: no free space in the cache of worker w1", "/d/z: permission denied", "/gone: not found", "/none: not found",
 	}
 	names := c.failed(t, id)
 	slices.Sort(names)

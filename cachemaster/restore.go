@@ -64,7 +64,7 @@ func (r *newCluster) checkEmpty() error {
 		return err
 	}
 	return errs.E(errs.Exists, "", "", errors.New("it holds the state of a master")).
-		WithHint("move that away, or go on from it by `millrace masters recover`")
+		WithHint("move that away, or continue from it with `millrace masters recover`")
 }
 
 func (r *newCluster) restoreItems(ctx context.Context, d *json.Decoder) error {

@@ -63,7 +63,7 @@ type Config struct {
 	// that other hosts read often, beside the cache directories: to send them from
 	// there takes less processor time. 0 switches it off.
 	HotFiles size.Bytes `toml:"hot_files"`
-	// DrainTimeout is how long requests under way may go on after the worker
+	// DrainTimeout is how long requests under way may continue after the worker
 	// was told to stop.
 	DrainTimeout size.Duration `toml:"drain_timeout"`
 	// CongestionControl is TCP's congestion control on the data plane: a name

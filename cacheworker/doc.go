@@ -49,4 +49,15 @@
 //   - The start epoch grows at each start.
 //   - Without a master the worker serves every mount that it knows, under the last rules that it
 //     received.
+//
+// # A miss
+//
+// Its cache starts empty. On a miss, it prefers other workers to the under-store:
+//  1. It asks any master which worker has the whole block. It has one such request in flight, and batches further
+//     blocks into the next.
+//  2. It reads the missing pages, with their checksums, from that peer. The peer answers from its cache or
+//     declines immediately; it never forwards the request.
+//  3. It fetches the rest from the under-store. It also does so without a master, after a stale hint, or if the
+//     peer does not answer within peer_timeout (1 s), in which case it avoids that peer for a while.
+//  4. Data that does not fit, or cannot be written to a failing disk, goes to the reader uncached.
 package cacheworker

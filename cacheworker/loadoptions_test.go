@@ -70,7 +70,7 @@ func TestLoadOntoMedium(t *testing.T) {
 	r.mustRead(tk, tk.Geometry().Whole())
 	task = wholeTask(t, "J", jobs, r.store.put("g", "v1", 5*mib))
 	task.Medium = "memory"
-	wantResult(t, runTask(t, c, task)[1], errs.NoSpace, "no room")
+	wantResult(t, runTask(t, c, task)[1], errs.NoSpace, "no free space")
 	task.Medium = "hdd"
 	wantResult(t, runTask(t, c, task)[1], errs.Invalid, "no cache directory on hdd")
 	r.fetched(-1, tk.Length)

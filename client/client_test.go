@@ -369,7 +369,7 @@ func TestJSON(t *testing.T) {
 			statusOf(&api.StatusReply{ClusterId: "c", Leader: "m", Workers: []*api.WorkerInfo{{Id: "w", State: "live", Tiers: []*api.Tier{{Medium: "ssd"}}}}}),
 			`{"cluster_id":"c","leader":"m","serving":false,"masters":[],"workers":[{"id":"w","address":"","data_address":"","http_address":"","state":"live",` +
 				`"tiers":[{"medium":"ssd","dir":"","capacity_bytes":0,"used_bytes":0,"held_bytes":0,"state":""}],"version":"","open_files":0,"takes_writes":false}],"ufs":[],` +
-				`"counters":{"bytes_served":0,"ufs_bytes_read":0,"ufs_list_bytes":0,"ufs_requests":{},"page_hits":0,"page_misses":0,"checksum_errors":0,"evicted_bytes":0,"opens_passthrough":0,"opens_copy":0,"ufs_bytes_for_reads":0,"passthrough_bytes":0},` +
+				`"counters":{"bytes_served":0,"ufs_bytes_read":0,"ufs_list_bytes":0,"ufs_requests":{},"page_hits":0,"page_misses":0,"checksum_errors":0,"evicted_bytes":0,"opens_passthrough":0,"opens_copy":0,"ufs_bytes_for_reads":0,"passthrough_bytes":0,"bytes_written":0,"commits":0,"commit_errors":0},` +
 				`"builds":[],"features":[],"left_out":[],"ufs_troubles":[],"gateways":[]}`,
 		},
 	} {

@@ -141,7 +141,7 @@ func (c *Client) Flush(ctx context.Context, p string, o FlushOptions) error {
 		switch {
 		case err != nil && ctx.Err() != nil && left.Changes > 0:
 			kind := errs.KindOf(ctx.Err())
-			return errs.E(kind, op, p, fmt.Errorf("%w with %v", kind, left)).WithHint("the cluster keeps them, and goes on uploading")
+			return errs.E(kind, op, p, fmt.Errorf("%w with %v", kind, left)).WithHint("the cluster keeps them, and keeps uploading")
 		case err != nil:
 			return err
 		case len(reply.GetFailed()) > 0 || reply.GetMoreFailed():

@@ -150,7 +150,7 @@ func (s Snapshots) Plan(ctx context.Context, source, p string, o SnapshotOptions
 }
 
 // Create makes a snapshot of a file or directory at a new path, and returns when it is there. If ctx
-// ends before, the cluster goes on making it; Remove cancels that.
+// ends before, the cluster keeps making it; Remove cancels that.
 func (s Snapshots) Create(ctx context.Context, source, p string, o SnapshotOptions) (Snapshot, error) {
 	reply, err := s.submit(ctx, source, p, &o, false)
 	if err != nil {

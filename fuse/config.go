@@ -17,15 +17,15 @@ import (
 // Config is the section [fuse]: what a mount looks like.
 type Config struct {
 	// Write is auto, on (-o rw) or off (-o ro). With auto, the mount can be
-	// written if it shows an under-store with write=through when it is made.
+	// written if it shows a writable under-store when it is made.
 	// With on, also under-stores that get write=through later can be written.
 	// With off, or with NoOpen, the mount is read-only.
 	Write string `toml:"write"`
 	// Locks is cluster or local. With cluster, the locks of flock(2) and fcntl(2)
-	// on native and write=through paths hold across hosts, and need the masters.
+	// on writable paths hold across hosts, and need the masters.
 	// With local they hold within this mount.
 	Locks string `toml:"locks"`
-	// Hard has calls wait for as long as masters or workers are away, instead of
+	// Hard has calls wait for as long as masters or workers are unreachable, instead of
 	// failing with EIO after a timeout. Programs that wait can be killed.
 	Hard bool `toml:"hard"`
 	// AllowOther lets users other than the one who mounts enter the mount.

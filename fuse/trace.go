@@ -18,7 +18,7 @@ type Event struct {
 	Offset, Length int64  // the bytes that were read or written
 	PID, UID       uint32 // of the calling thread; 0 if the kernel acts by itself
 	Errno          string // such as "ENOENT"; empty for success
-	Source         string // where the bytes came from, as docs/monitoring.md lists it
+	Source         string // where the bytes came from, as docs/troubleshooting.md lists it
 	Worker         string // the ID of the worker that answered, if one was asked
 	TraceID        string // in OpenTelemetry, if the request was sampled
 	// Lost counts the events that were dropped since the last one, because the caller

@@ -45,6 +45,7 @@ func (n *node) opsServer(role string, l net.Listener, through security.Transport
 	}
 	ops.Handle("GET /debug/config", daemon.Admins, n.cleanPage(settings.Bytes))
 	ops.Handle("GET /debug/metrics", daemon.Admins, n.cleanPage(func() []byte { return metricsText(reg) }))
+	ops.Handle("GET /debug/metric-names", daemon.Admins, n.cleanPage(reg.Descriptions))
 	if log := n.deps.LogControl; log != nil {
 		n.countingLog.Do(func() { reg.MustRegister(log.Collector()) })
 		ops.Handle("GET /debug/log", daemon.Admins, n.cleanPage(log.Recent))

@@ -73,7 +73,8 @@ type Cluster struct {
 // Master is the section [master].
 type Master struct {
 	// DataDir holds the master's state: the table of under-stores, the jobs
-	// and the registry of workers.
+	// and the registry of workers. With native or write-back paths it has their
+	// names too, and is no cache.
 	DataDir string `toml:"data_dir"`
 	// Listen is the address of the gRPC service. With port 0, here and in all
 	// other addresses, the system chooses a port, and addresses.json in the
@@ -98,7 +99,8 @@ type Master struct {
 // Worker is the section [worker].
 type Worker struct {
 	// DataDir holds the worker's identity and its copy of the cluster's state. Cached
-	// data is in the directories of worker.tier.
+	// data is in the directories of worker.tier. Unless durable_dir is set, it also
+	// holds the bytes of native files and pending uploads, and is no cache.
 	DataDir string `toml:"data_dir"`
 	// Listen is the address of the gRPC service.
 	Listen string `toml:"listen"`

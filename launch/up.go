@@ -132,7 +132,7 @@ func (c *localCluster) makePlan(ctx context.Context) (err error) {
 	}
 	empty, err := c.plan.Probe(ctx, UnderStores())
 	if c.plan.StartsWithout(err) {
-		c.log.WarnContext(ctx, "the under-store is away; starting all the same, since changes may be pending", "error", err)
+		c.log.WarnContext(ctx, "the under-store is unreachable; starting all the same, since changes may be pending", "error", err)
 		return nil
 	}
 	if empty && c.plan.URI != ufs.NativeURI {

@@ -39,7 +39,7 @@ const (
 )
 
 // errClaimed is errInUse for load jobs.
-var errClaimed = fmt.Errorf("%w: all that is cached is in use, or was loaded by jobs that go on", errs.NoSpace)
+var errClaimed = fmt.Errorf("%w: all that is cached is in use, or was loaded by running jobs", errs.NoSpace)
 
 // Claim protects what one load job has loaded, or found in the cache. Fills for load jobs evict
 // nothing that any job has claimed. Reads may, and the claim records what it lost. A claim is a

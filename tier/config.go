@@ -284,7 +284,7 @@ type DirStatus struct {
 // The states of a directory.
 const (
 	StateOK     = "ok"
-	StateFailed = "failed" // out of service: reads go on without it until its disk is well again
+	StateFailed = "failed" // out of service: reads continue without it until its disk is well again
 	StateClosed = "closed"
 )
 

@@ -171,7 +171,7 @@ func (s *Store) takeOffline(d *dir) {
 	}
 	attrs := []any{
 		slog.Any("reason", d.failure()), slog.Int("files", len(lost)), slog.Duration("next_look", d.cfg.ProbeInterval.Std()),
-		slog.String("hint", "reads go on without it; repair or mount the disk, and it is used again, or take it out of the configuration"),
+		slog.String("hint", "reads continue without it; repair or mount the disk, and it is used again, or take it out of the configuration"),
 	}
 	if err != nil {
 		attrs = append(attrs, slog.Any("close", err))

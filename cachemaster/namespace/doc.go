@@ -49,4 +49,25 @@
 //   - Listing ahead of a tree walk makes at most twice as many requests in vain as were used.
 //   - Listing key ranges for lookups at most doubles the price of the requests, renewals aside.
 //   - Every goroutine is waited for by Close, or by Refresh.
+//
+// # Listing ahead
+//
+// When a program such as find walks a tree in S3, the leader lists the next directories ahead of it, up to 32 at a
+// time. These listings expire and are invalidated like any other, and are refreshed only once they are used.
+// Listing ahead begins after eight uncached directories in quick succession, and wastes at most two LIST requests
+// for each one used.
+//
+// A loader that takes its names from a manifest looks up each file. After two lookups in a directory, the leader
+// lists it. Where directories in S3 have more than 4,000 files, or fewer than 64 on average, it lists ranges of
+// 1,000 keys instead, across directories. That begins after a few dozen lookups, and ranges in use are refreshed
+// like directories. Refreshes aside, a reader of a few files pays at most double, with a LIST at 12 HEADs.
+//   - The default master.metadata_cache_bytes holds the ranges of about 500,000 files. Raise it for a larger data
+//     set, or the rest is looked up one by one.
+//   - A name that a range lacks is looked up, so ranges hide no new file.
+//   - Tiny directories are still listed one by one on SeaweedFS, with credentials that may list only with a
+//     delimiter, and, after three lookups in one, under write=back. On MinIO a range costs a further request for
+//     each level of directories.
+//
+// With max_requests, the concurrency of tree walks and ranges is at most a tenth of that rate. Both are off with
+// read_ahead=off, freshness=always, a ttl below 2 s, or max_requests below 10.
 package namespace

@@ -18,4 +18,19 @@
 //   - A refusal holds back its writer, and the markers and deletes in and above its directory. It holds
 //     back no round.
 //   - All that waits is in the trees. Memory holds attempts under way, and bounded hints.
+//
+// # Late requests
+//
+// Requests are conditional on the version that they replace, as far as the server honors that. One whose answer
+// was lost may still arrive late. The leader recognizes its object by an ID in the metadata, and corrects it: for
+// 15 minutes after an upload, and for a day after a delete. That has limits, which need a lost answer to matter:
+//   - Directories and symbolic links have no ID. Somebody else's empty directory of the same name, or link with
+//     the same target, may be taken for ours and deleted.
+//   - On S3, a late request also applies to a newer object with the same bytes, since that has the same ETag. The
+//     workers keep such a file, and it is uploaded again.
+//   - A file whose upload had no answer, and that is then renamed to a marker or to a name that a refusal holds
+//     back, may lose its old name before it has the new one. It stays pending meanwhile, and the workers keep it.
+//   - Somebody else's delete within those 15 minutes is taken for ours, and the file is uploaded again.
+//   - On S3, a late directory marker beside a file of its name stays, and so does a late empty object beside a
+//     directory. In a local directory, a late change of a directory's mode stays.
 package writeback

@@ -10,7 +10,7 @@ import (
 )
 
 const causeSuspended = "the masters were restored or recovered, so what is pending may be outdated: " +
-	"check `millrace pending`, and go on with `millrace flush --resume`"
+	"check `millrace pending`, and continue with `millrace flush --resume`"
 
 // Pause returns when no attempt is under way at or below some paths. Until resume is called, none
 // begins there, and no check counts.

@@ -48,6 +48,13 @@ func newConfigCheckCommand(a *app) *cobra.Command {
 	}
 }
 
+type configRow struct {
+	Key    string `json:"key"`
+	Value  any    `json:"value"`
+	Origin string `json:"origin"`
+	Env    string `json:"env"`
+}
+
 func newConfigShowCommand(a *app) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "show",
@@ -58,15 +65,9 @@ func newConfigShowCommand(a *app) *cobra.Command {
 				return err
 			}
 			if a.output == "json" {
-				type row struct {
-					Key    string `json:"key"`
-					Value  any    `json:"value"`
-					Origin string `json:"origin"`
-					Env    string `json:"env"`
-				}
-				rows := []row{}
+				rows := []configRow{}
 				for _, k := range loaded.Keys() {
-					rows = append(rows, row{k.Path, k.Value(), k.Origin, k.Env})
+					rows = append(rows, configRow{k.Path, k.Value(), k.Origin, k.Env})
 				}
 				return a.json(rows)
 			}

@@ -19,21 +19,21 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"millrace/internal/config"
+	"millrace/internal/must"
 	"millrace/launch"
 )
 
 var update = flag.Bool("update", false, "rewrite golden files and generated code")
 
 const (
-	root        = "../.."
-	defaultFile = root + "/etc/millrace.toml"
-	docFile     = "keydoc_gen.go"
+	root    = "../.."
+	docFile = "keydoc_gen.go"
 )
 
-// The documentation of the keys is the comments of the structs, and
-// etc/millrace.toml is what `config default` prints.
+// The documentation of the keys is the comments of the structs, and `config default` prints the defaults.
 func TestDefaultFile(t *testing.T) {
-	docs := &docReader{t: t, structs: map[string]map[string]*ast.StructType{}, imports: map[string]map[string]string{}, docs: map[string]string{}}
+	docs := newDocReader(t)
 	docs.read("launch", "Settings", "")
 	golden(t, docFile, docs.source())
 
@@ -41,14 +41,8 @@ func TestDefaultFile(t *testing.T) {
 	if code := run(t.Context(), []string{"config", "default"}, nil, &out, os.Stderr); code != exitOK {
 		t.Fatalf("exit status %d", code)
 	}
-	golden(t, defaultFile, out.Bytes())
-
-	b, err := os.ReadFile(defaultFile)
-	if err != nil {
-		t.Fatal(err)
-	}
 	src := launch.Sources(nil)
-	src.File, src.Data = defaultFile, b
+	src.File, src.Data = "default.toml", out.Bytes()
 	got, _, err := launch.Load(src)
 	if err != nil {
 		t.Fatal(err)
@@ -59,6 +53,28 @@ func TestDefaultFile(t *testing.T) {
 	}
 	if !reflect.DeepEqual(want, got) { //nolint:govet // the errors are in a Transport, which settings leave zero
 		t.Errorf("the default file changes a default (-want +got)\n%s", cmp.Diff(fmt.Sprintf("%+v", want), fmt.Sprintf("%+v", got)))
+	}
+}
+
+// The sample is the file of the guide, which test/setup runs on three hosts.
+func TestSamplePinsNoDefault(t *testing.T) {
+	sample, err := os.ReadFile(root + "/etc/millrace.toml")
+	must.OK(t, err)
+	src := launch.Sources(nil)
+	src.File, src.Data = "sample", sample
+	_, loaded, err := launch.Load(src)
+	must.OK(t, err)
+	defaults := maps.Collect(config.Defaults(launch.DefaultSettings(), launch.Elements()))
+	for _, k := range loaded.Keys() {
+		if strings.HasPrefix(k.Origin, "file") && k.Literal() == defaults[k.Schema()] {
+			t.Errorf("it pins %s", k.Path)
+		}
+	}
+	guide, err := os.ReadFile(root + "/docs/operating.md")
+	must.OK(t, err)
+	_, keys, _ := strings.Cut(string(sample), "\n\n")
+	if !strings.Contains(strings.ReplaceAll(string(guide), "\n    ", "\n"), keys) {
+		t.Error("docs/operating.md has another file")
 	}
 }
 
@@ -84,6 +100,11 @@ type docReader struct {
 	structs map[string]map[string]*ast.StructType // by package folder and name
 	imports map[string]map[string]string          // by package folder: name to folder
 	docs    map[string]string
+}
+
+func newDocReader(t *testing.T) *docReader {
+	t.Helper()
+	return &docReader{t: t, structs: map[string]map[string]*ast.StructType{}, imports: map[string]map[string]string{}, docs: map[string]string{}}
 }
 
 func (d *docReader) load(dir string) {

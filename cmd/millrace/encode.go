@@ -23,7 +23,7 @@ two of parity, in six failure domains. They take 1.5 times the size of the files
 loss of any two. Without this command that happens after the under-store's encode_after.
 
 Whole segments are encoded, so small files that were written at the same time are encoded too.
-Readers and writers go on meanwhile. Ctrl-C ends the wait, not the encoding.
+Readers and writers continue meanwhile. Ctrl-C ends the wait, not the encoding.
 
 It exits 1 if fewer than six failure domains take shards, or if a file has no good copy.`,
 		Args: cobra.ExactArgs(1),

@@ -26,7 +26,7 @@ func newFlushCommand(a *app) *cobra.Command {
 		Short: "Wait until under-stores with write=back have all that was written",
 		Long: `Uploads at once what was closed or synced at and below PATH, and returns when the under-store
 has it. It also retries the changes that the under-store has refused. While the under-store is
-away, it says why and waits; Ctrl-C and --timeout end the wait, not the uploads.
+unreachable, it says why and waits; Ctrl-C and --timeout end the wait, not the uploads.
 
 It exits 1 if a change is refused, or if somebody else has written the same object, and lists
 these. On paths without write=back there is nothing to wait for.
@@ -153,7 +153,7 @@ func flushBeforeLeaving(ctx context.Context, out *printer, cl *client.Client, p 
 	case errors.Is(err, client.ErrStale): // conflicts alone
 		return fmt.Errorf("%w\nthe under-store at %s is unchanged; resolve the conflicts first", explainFlush(out, p, err), printable(p))
 	}
-	return fmt.Errorf("%w\nthe under-store at %s is unchanged; to go on without its pending changes, and lose them, run millrace pending --discard --all %[2]s first",
+	return fmt.Errorf("%w\nthe under-store at %s is unchanged; to continue without its pending changes, and lose them, run millrace pending --discard --all %[2]s first",
 		explainFlush(out, p, err), printable(p))
 }
 

@@ -19,7 +19,7 @@ func newFsckCommand(a *app) *cobra.Command {
 		Short: "Verify native and write=back files, and name those that cannot be read",
 		Long: `Verifies the tree of the native and write=back files at and below PATH, and has the workers read
 every copy of their segments from disk. Damaged copies are then replaced from good ones. Readers
-and writers go on meanwhile, and Ctrl-C stops it. Objects in an under-store are not read, but
+and writers continue meanwhile, and Ctrl-C stops it. Objects in an under-store are not read, but
 those that snapshots and clones are read from are looked up.
 
 Without PATH it checks all such under-stores, and also finds records that no path leads to
@@ -51,11 +51,7 @@ func fsck(ctx context.Context, out *printer, cl *client.Client, o client.FsckOpt
 	summary, err := cl.Fsck(ctx, o, func(f client.FsckFinding) error {
 		shown.clear()
 		if listed[f.Kind]++; out.output == "json" {
-			return out.jsonLine(struct {
-				client.FsckFinding
-
-				PathBase64 string `json:"path_base64,omitempty"`
-			}{f, document.RawPath(f.Path)})
+			return out.jsonLine(fsckFinding{f, document.RawPath(f.Path)})
 		}
 		_, err := fmt.Fprintf(out.stdout, "%-12s  %s\n", oneLine(strings.ReplaceAll(f.Kind, "_", " ")), oneLine(findingText(f)))
 		return err
@@ -64,12 +60,7 @@ func fsck(ctx context.Context, out *printer, cl *client.Client, o client.FsckOpt
 	switch {
 	case err != nil:
 	case out.output == "json":
-		err = out.jsonLine(struct {
-			client.FsckSummary
-
-			Kind  string `json:"kind"`
-			Sound bool   `json:"sound"`
-		}{summary, "summary", summary.Sound()})
+		err = out.jsonLine(fsckSummary{summary, "summary", summary.Sound()})
 	default:
 		_, err = io.WriteString(out.stdout, fsckText(&summary, o, listed))
 	}
@@ -148,4 +139,17 @@ func fsckText(s *client.FsckSummary, o client.FsckOptions, listed map[string]int
 		b.WriteString("the tree is consistent, and no file is known to be unreadable\n")
 	}
 	return b.String()
+}
+
+type fsckFinding struct {
+	client.FsckFinding
+
+	PathBase64 string `json:"path_base64,omitempty"`
+}
+
+type fsckSummary struct {
+	client.FsckSummary
+
+	Kind  string `json:"kind"` // "summary"
+	Sound bool   `json:"sound"`
 }

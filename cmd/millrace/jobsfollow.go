@@ -78,7 +78,7 @@ func tooLargeText(j *client.Job) string {
 	if j.State == client.JobPlanning {
 		needs = "at least " + needs
 	}
-	return fmt.Sprintf("millrace: warning: this load needs %s, and the cache has room for %s: only what fits is loaded", needs, sizeText(j.RoomBytes))
+	return fmt.Sprintf("millrace: warning: this load needs %s, and the cache has space for %s: only what fits is loaded", needs, sizeText(j.RoomBytes))
 }
 
 // printEnd describes a job that was followed to its end.

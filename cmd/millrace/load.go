@@ -59,7 +59,7 @@ keeps running.`,
 		},
 	}
 	f := c.Flags()
-	f.StringArrayVar(&l.lists.from, "from", nil, "read paths from a `FILE` or URI: one per line, CSV, JSON Lines, an S3 Inventory or the output of aws s3 ls; - is standard input")
+	f.StringArrayVar(&l.lists.from, "from", nil, "read paths from a `FILE` or URI: one per line, CSV, JSON Lines, fairseq, an S3 Inventory or the output of aws s3 ls; - is standard input")
 	f.StringArrayVar(&l.lists.columns, "column", nil, "`NAME` or number of the list's column with the paths; may be repeated")
 	f.StringVar(&l.lists.base, "base", "", "`PATH` or URI that the list's relative paths and keys start from")
 	f.StringVar(&l.Every, "every", "", "load now, and again at the times of a `CRON` expression, in UTC unless it begins with CRON_TZ=ZONE")

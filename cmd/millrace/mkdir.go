@@ -11,7 +11,7 @@ func newMkdirCommand(a *app) *cobra.Command {
 	var o client.MkdirOptions
 	c := &cobra.Command{
 		Use:   "mkdir PATH...",
-		Short: "Create directories in an under-store that has write=through",
+		Short: "Create directories in a writable under-store",
 		Args:  cobra.MinimumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			cl, err := a.connectToChange(cmd, pathArgs(args)...)
@@ -24,11 +24,7 @@ func newMkdirCommand(a *app) *cobra.Command {
 				if err != nil || a.output != "json" {
 					return err
 				}
-				return a.jsonLine(struct {
-					client.Info
-
-					Raw string `json:"path_base64,omitempty"`
-				}{e.Info(), document.RawPath(p)})
+				return a.jsonLine(document.EntryOf(e.Info()))
 			})
 			f.add(cl.Close())
 			return f.end()

@@ -12,7 +12,7 @@ func newMvCommand(a *app) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "mv SRC... DST",
 		Short: "Rename or move files and directories",
-		Long: `Renames SRC to DST, or moves it into DST if that is a directory. Both need write=through.
+		Long: `Renames SRC to DST, or moves it into DST if that is a directory. Both must be writable.
 
 A directory in S3, or one that moves to another under-store, is moved file by file, which
 is not atomic. If that is interrupted, run the same command again to resume.`,

@@ -14,7 +14,7 @@ func newPutCommand(a *app) *cobra.Command {
 	o := transfer.PutOptions{Mounted: mountedPath}
 	c := &cobra.Command{
 		Use:   "put SRC... DST",
-		Short: "Upload files to an under-store that has write=through",
+		Short: "Upload files to a writable under-store",
 		Long: `Copies the local file SRC to DST, or into DST if that is a directory or ends with a slash.
 If SRC is -, standard input is copied. With -r, SRC may be a directory; SRC/. copies only
 its contents. Missing directories are created.

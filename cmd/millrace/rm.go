@@ -12,7 +12,7 @@ func newRmCommand(a *app) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "rm PATH...",
 		Short: "Delete files from their under-store",
-		Long: `Deletes files from their under-store, which needs write=through. To remove them only from
+		Long: `Deletes files from their under-store, which must be writable. To remove them only from
 the cache, use "millrace free".
 
 Symbolic links are removed, not followed. If an under-store is bound at or below a

@@ -82,7 +82,7 @@ func usagef(format string, a ...any) error { return usageError{fmt.Errorf(format
 func newRootCommand(a *app) *cobra.Command {
 	root := &cobra.Command{
 		Use:           "millrace",
-		Short:         "A distributed cache for data in S3, HDFS and other under-stores",
+		Short:         "A distributed cache and file system over S3, Azure, Google Cloud Storage and HDFS",
 		SilenceErrors: true,
 		SilenceUsage:  true,
 	}
@@ -94,22 +94,29 @@ func newRootCommand(a *app) *cobra.Command {
 	f.String("masters", "", "gRPC addresses of the masters, `HOST:PORT[,...]` (MILLRACE_MASTERS; default 127.0.0.1:7760)")
 	f.String("log-level", "", "log `LEVEL`: debug, info, warn or error")
 	f.String("log-format", "", "log `FORMAT`: text or json")
-	root.AddCommand(
-		newUpCommand(a), newMasterCommand(a), newWorkerCommand(a), newMountCommand(a), newRemountCommand(a), newUmountCommand(), newGatewayCommand(a),
-		newUFSCommand(a), newLoadCommand(a), newJobsCommand(a),
-		newCopyCommand(a),
-		newLsCommand(a), newStatCommand(a), newCatCommand(a), newGetCommand(a), newDuCommand(a), newFreeCommand(a), newSyncCommand(a),
-		newPutCommand(a), newRmCommand(a), newMkdirCommand(a), newMvCommand(a), newRecoveryCommand(a), newFsckCommand(a), newLocksCommand(a),
-		newEncodeCommand(a),
-		newFlushCommand(a), newPendingCommand(a), newSnapshotCommand(a), newCloneCommand(a),
-		newStatusCommand(a), newMastersCommand(a), newWorkersCommand(a), newDoctorCommand(a), newConfigCommand(a), newVersionCommand(a),
-		newCertsCommand(a), newAccessCommand(a), newTokensCommand(a),
-	)
-	root.AddCommand(newRuleCommands(a)...)
-	root.AddCommand(newTopCommand(a), newTraceCommand(a), newDebugCommand(a), newLogLevelCommand(a))
-	root.AddCommand(newCSICommand(a), newManualsCommand())
+	group := func(title string, commands ...*cobra.Command) {
+		root.AddGroup(&cobra.Group{ID: title, Title: title + ":"})
+		for _, c := range commands {
+			c.GroupID = title
+			root.AddCommand(c)
+		}
+	}
+	group("Get started", newUpCommand(a), newUFSCommand(a), newMountCommand(a), newUmountCommand(), newStatusCommand(a))
+	group("Read and change files", newLsCommand(a), newStatCommand(a), newDuCommand(a), newCatCommand(a), newGetCommand(a),
+		newPutCommand(a), newMkdirCommand(a), newMvCommand(a), newRmCommand(a), newLocksCommand(a))
+	group("Control the cache", append([]*cobra.Command{newLoadCommand(a), newJobsCommand(a), newFreeCommand(a), newSyncCommand(a)}, newRuleCommands(a)...)...)
+	group("Keep data safe", newFlushCommand(a), newPendingCommand(a), newRecoveryCommand(a), newSnapshotCommand(a), newCloneCommand(a),
+		newCopyCommand(a), newFsckCommand(a), newEncodeCommand(a))
+	group("Run a cluster", newMasterCommand(a), newWorkerCommand(a), newGatewayCommand(a), newCSICommand(a), newMastersCommand(a),
+		newWorkersCommand(a), newRemountCommand(a), newConfigCommand(a))
+	group("Control access", newCertsCommand(a), newAccessCommand(a), newTokensCommand(a))
+	group("Find a problem", newDoctorCommand(a), newTopCommand(a), newTraceCommand(a), newLogLevelCommand(a), newDebugCommand(a))
+	const about = "About this program"
+	group(about, newVersionCommand(a), newManualsCommand())
+	root.SetCompletionCommandGroupID(about)
 	root.InitDefaultCompletionCmd()
 	root.SetHelpCommand(helpCommand(root))
+	root.SetHelpCommandGroupID(about)
 	strict(root)
 	return root
 }

@@ -36,7 +36,7 @@ SIZE is that of the files, not the space that removing the snapshot would free.`
 			if err != nil {
 				return err
 			} else if a.output == "json" {
-				return a.json(map[string]any{"snapshots": noNil(all), "schedules": noNil(schedules)})
+				return a.json(snapshotList{noNil(schedules), noNil(all)})
 			}
 			return printSnapshots(a.printer, all, schedules)
 		}),
@@ -107,7 +107,7 @@ func newSnapshotDiffCommand(a *app) *cobra.Command {
   M  modified: its bytes were written, or it is another link
   A  attributes: its mode, owner, extended attributes or time differ
 
-It compares versions and reads no bytes, so a file that was written anew with the same bytes
+It compares versions and reads no bytes, so a file that was written again with the same bytes
 counts as modified. It exits 0 whether or not the trees differ.`,
 		Args: cobra.ExactArgs(2),
 		RunE: a.withClient(printDiff, 0, 1),
@@ -130,4 +130,9 @@ func printDiff(ctx context.Context, out *printer, cl *client.Client, args []stri
 		_, err := fmt.Fprintln(out.stdout, signs[d.Change], printable(d.Path))
 		return err
 	})
+}
+
+type snapshotList struct {
+	Schedules []client.SnapshotSchedule `json:"schedules"`
+	Snapshots []client.Snapshot         `json:"snapshots"`
 }

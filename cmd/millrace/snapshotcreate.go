@@ -11,7 +11,7 @@ import (
 )
 
 const snapshotSources = `If SRC is in a native under-store, DST must be in the same one. It shows one instant while writers
-go on, and shares all bytes with SRC. Snapshots below SRC are left out.
+continue, and shares all bytes with SRC. Snapshots below SRC are left out.
 
 If SRC is in another under-store, DST is a version of that data set, in any native under-store.
 In a bucket with versioning it names the objects' versions, and copies nothing. Otherwise the bytes
@@ -40,7 +40,7 @@ func newCloneCommand(a *app) *cobra.Command {
 	m := &snapshotMaker{SnapshotOptions: client.SnapshotOptions{Clone: true}}
 	return m.command(a, &cobra.Command{
 		Use:   "clone SRC DST",
-		Short: "Make a copy of a tree that can be written, without copying its bytes",
+		Short: "Make a writable copy of a tree, which shares its bytes unless they are in a bucket without versioning",
 		Long: "Makes DST, which must not exist, a copy of the directory or file SRC that can be written.\n" +
 			"To roll back, clone a snapshot and rename the clone.\n\n" + snapshotSources,
 		Example: "  millrace clone /scratch/env /scratch/env-try",
@@ -104,7 +104,7 @@ func (m *snapshotMaker) run(ctx context.Context, out *printer, cl *client.Client
 		progress.update(progressState{made.Bytes, made.Bytes, made.Files, made.Files, true})
 	}
 	if progress.end(); err != nil && made.State == client.SnapshotCreating {
-		return fmt.Errorf("%w\nthe cluster goes on making %s: see millrace snapshot ls", err, printable(made.Path))
+		return fmt.Errorf("%w\nthe cluster keeps making %s: see millrace snapshot ls", err, printable(made.Path))
 	} else if err != nil {
 		return err
 	}
@@ -122,7 +122,7 @@ func (m *snapshotMaker) explain(ctx context.Context, out *printer, cl *client.Cl
 		text = "its bytes are shared, and none is copied"
 	case client.MethodVersions:
 		text = "the bucket keeps versions, so the objects are named by their version IDs, and no byte is copied.\n" +
-			"The bucket goes on charging for the versions that are replaced or deleted. A lifecycle rule that expires them\n" +
+			"The bucket keeps charging for the versions that are replaced or deleted. A lifecycle rule that expires them\n" +
 			"makes their files unreadable; --copy protects against that"
 	case client.MethodReference:
 		text = plan.Reason + ", and nothing is copied: a file cannot be read any more once its object is replaced or deleted"

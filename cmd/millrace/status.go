@@ -41,11 +41,7 @@ func newStatusCommand(a *app) *cobra.Command {
 				return err
 			}
 			if a.output == "json" {
-				return a.json(struct {
-					*client.Status
-
-					Recovery []client.RecoveryFile `json:"recovery,omitempty"`
-				}{st, unstored})
+				return a.json(statusJSON{st, unstored})
 			}
 			return cmp.Or(printStatus(a.printer, st, &recent), printUnstored(a.printer, st, unstored))
 		},
@@ -53,6 +49,12 @@ func newStatusCommand(a *app) *cobra.Command {
 	c.Flags().Var(&wait, "wait", "wait up to this long for the cluster to serve reads, then fail")
 	a.outputFlag(c.Flags())
 	return c
+}
+
+type statusJSON struct {
+	*client.Status
+
+	Recovery []client.RecoveryFile `json:"recovery,omitempty"` // the oldest ten files that could not be stored
 }
 
 // fetchStatus asks once, or, with wait, until the cluster serves.

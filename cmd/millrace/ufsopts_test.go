@@ -2,7 +2,6 @@ package main
 
 import (
 	"fmt"
-	"os"
 	"regexp"
 	"slices"
 	"strings"
@@ -15,8 +14,7 @@ import (
 	"millrace/ufs"
 )
 
-// The help and docs/ufs.md have every option that under-stores know, and no
-// other.
+// The help has every option that under-stores know, and no other.
 func TestUFSOptionsAreDocumented(t *testing.T) {
 	var known []string
 	for _, uri := range []string{"s3://bucket", "az://container", "gs://bucket", "hdfs://namenode", ufs.NativeURI} {
@@ -40,20 +38,6 @@ func TestUFSOptionsAreDocumented(t *testing.T) {
 	slices.Sort(help)
 	if d := cmp.Diff(want, slices.Compact(help)); d != "" {
 		t.Errorf("the help (-known +there)\n%s", d)
-	}
-
-	doc, err := os.ReadFile("../../docs/ufs.md")
-	clouds, unread := os.ReadFile("../../docs/clouds.md")
-	if doc = append(doc, clouds...); err != nil || unread != nil {
-		t.Fatal(err, unread)
-	}
-	var documented []string
-	for _, m := range regexp.MustCompile("(?m)^\\| `([a-z0-9_]+)=").FindAllSubmatch(doc, -1) {
-		documented = append(documented, string(m[1]))
-	}
-	slices.Sort(documented)
-	if d := cmp.Diff(want, slices.Compact(documented)); d != "" {
-		t.Errorf("docs/ufs.md (-known +there)\n%s", d)
 	}
 }
 

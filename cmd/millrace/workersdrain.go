@@ -65,7 +65,7 @@ func awaitDrained(ctx context.Context, out *printer, status func(context.Context
 		if err := wait.For(ctx, drainPoll); errors.Is(err, context.Canceled) {
 			return err
 		} else if err != nil {
-			return errs.E(errs.Timeout, "wait for the drain", "", why).WithHint("the drain goes on; millrace doctor says what holds it up")
+			return errs.E(errs.Timeout, "wait for the drain", "", why).WithHint("the drain continues; millrace doctor says what holds it up")
 		}
 	}
 }

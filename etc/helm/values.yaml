@@ -21,7 +21,7 @@ image:
 #   scratch: {uri: "native:", options: {copies: 3}} # lies in worker.storage
 underStores: {}
 
-# Further keys of etc/millrace.toml for all roles, such as `cluster.log_level: debug`.
+# Further keys of docs/reference/configuration.md for all roles, such as `cluster.log_level: debug`.
 config: {}
 
 clusterDomain: cluster.local

@@ -29,6 +29,8 @@ contents:
   - {src: etc/prometheus/alerts.yml, dst: /usr/share/millrace/}
   - {dst: /usr/share/doc/millrace, type: dir}
   - {src: docs/*.md, dst: /usr/share/doc/millrace/}
+  - {dst: /usr/share/doc/millrace/reference, type: dir}
+  - {src: docs/reference/*.md, dst: /usr/share/doc/millrace/reference/}
   - {src: LICENSE, dst: /usr/share/doc/millrace/copyright}
 scripts:
   postinstall: etc/package/postinstall.sh

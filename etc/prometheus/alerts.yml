@@ -1,7 +1,7 @@
 # Alert rules for Millrace. Add this file to rule_files in prometheus.yml.
 #
 # They expect that the names of the scrape jobs contain "millrace", and that the masters of
-# one cluster share a job. docs/monitoring.md explains the metrics.
+# one cluster share a job. docs/reference/metrics.md explains the metrics.
 groups:
   - name: millrace-health
     rules:
@@ -82,7 +82,7 @@ groups:
           severity: warning
         annotations:
           summary: 'The cache directory {{ $labels.dir }} of {{ $labels.instance }} is out of service.'
-          description: 'Reads go on without it. Look in the log of the worker, and replace the disk.'
+          description: 'Reads continue without it. Look in the log of the worker, and replace the disk.'
       - alert: MillraceUnderStoreFails
         expr: millrace_master_ufs_up == 0 or millrace_worker_ufs_up == 0
         for: 1m

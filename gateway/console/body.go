@@ -28,7 +28,7 @@ func decode(from io.Reader, to any) error {
 	err := d.Decode(to)
 	if err == nil {
 		if _, end := d.Token(); !errors.Is(end, io.EOF) {
-			err = errors.New("it goes on after the object")
+			err = errors.New("there is more after the object")
 		}
 	}
 	switch {

@@ -22,15 +22,3 @@ func TestOpenAPIFileIsCurrent(t *testing.T) {
 		t.Fatalf("%s is not current (%v): go test ./gateway/console -update", file, err)
 	}
 }
-
-func TestEveryRouteIsDocumented(t *testing.T) {
-	doc, err := os.ReadFile("../../docs/console.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, r := range new(Server).routes() {
-		if name := "`" + r.method + " " + r.path + "`"; !bytes.Contains(doc, []byte(name)) {
-			t.Errorf("docs/console.md lacks %s", name)
-		}
-	}
-}

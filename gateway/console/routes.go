@@ -70,6 +70,6 @@ func (s *Server) routes() []route {
 		{post, "/jobs/{id}/cancel", "cancelJob", "End a job; what is loaded stays", byID(c.CancelJob), nil},
 		{post, "/jobs/{id}/retry", "retryJob", "Start a job of what has failed in this one", answersWith(http.StatusCreated, s.retry), nil},
 		{get, "/schedules", "listSchedules", "The loads that are repeated, oldest first", list(c.Schedules), nil},
-		{http.MethodDelete, "/schedules/{id}", "removeSchedule", "End a schedule; a job of it that is under way goes on", byID(s.removeSchedule), nil},
+		{http.MethodDelete, "/schedules/{id}", "removeSchedule", "End a schedule; a job of it that is under way continues", byID(s.removeSchedule), nil},
 	}
 }

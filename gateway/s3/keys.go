@@ -50,7 +50,7 @@ func (k *keys) secret(accessKey string) (string, bool) {
 	if time.Since(k.checked) >= keysEvery {
 		k.checked = time.Now()
 		if err := k.read(); err != nil {
-			k.log.Warn("the S3 gateway goes on with the keys that it has", slog.Any("error", err))
+			k.log.Warn("the S3 gateway continues with the keys that it has", slog.Any("error", err))
 		}
 	}
 	s, ok := k.secrets[accessKey]

@@ -93,7 +93,7 @@ func (n namer) rename(ctx context.Context, c *call) error {
 
 var (
 	errIntoItself = errors.New("the new name is at or below the old one")
-	errHalfMoved  = errors.New("it is moved file by file, and the same rename goes on with the rest")
+	errHalfMoved  = errors.New("it is moved file by file, and the same rename continues with the rest")
 )
 
 // move gives the request's path a new name, which is to or lies in there. Where the under-store

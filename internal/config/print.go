@@ -3,6 +3,7 @@ package config
 import (
 	"fmt"
 	"io"
+	"iter"
 	"reflect"
 	"slices"
 	"strings"
@@ -57,6 +58,24 @@ func WriteDefault(w io.Writer, v any, elements map[string]any, doc func(path str
 		}
 	}
 	return p.err
+}
+
+// Defaults yields the path and the value, as TOML has it, of each key of the struct that v points to. The keys
+// of a table come together.
+func Defaults(v any, elements map[string]any) iter.Seq2[string, string] {
+	keys, arrays := flatten(reflect.ValueOf(v).Elem(), "", elements)
+	for _, a := range arrays {
+		inner, _ := flatten(a.value, a.name, elements)
+		keys = append(keys, inner...)
+	}
+	slices.SortStableFunc(keys, func(a, b field) int { return strings.Compare(parent(a.name), parent(b.name)) })
+	return func(yield func(string, string) bool) {
+		for _, k := range keys {
+			if !yield(k.name, literal(k.value)) {
+				return
+			}
+		}
+	}
 }
 
 // flatten returns the leaves below v, and a default element of each array of tables. Their

@@ -53,6 +53,8 @@ const InstanceLabel = "millrace_instance"
 type Registry struct {
 	prometheus.Registerer
 	prometheus.Gatherer
+
+	all *prometheus.Registry
 }
 
 // NewRegistry returns a registry that holds the Go runtime's and the
@@ -60,12 +62,25 @@ type Registry struct {
 // unless instance is empty.
 func NewRegistry(instance string) *Registry {
 	all := prometheus.NewRegistry()
-	r := &Registry{Registerer: all, Gatherer: all}
+	r := &Registry{Registerer: all, Gatherer: all, all: all}
 	if instance != "" {
 		r.Registerer = prometheus.WrapRegistererWith(prometheus.Labels{InstanceLabel: instance}, all)
 	}
 	r.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	return r
+}
+
+// Descriptions has a line for each metric, also for those that have no series yet.
+func (r *Registry) Descriptions() (text []byte) {
+	all := make(chan *prometheus.Desc)
+	go func() {
+		defer close(all)
+		r.all.Describe(all)
+	}()
+	for d := range all {
+		text = append(text, d.String()+"\n"...)
+	}
+	return text
 }
 
 // NewOpsServer makes the server of a role on l, which it closes, and takes

@@ -107,6 +107,8 @@ type Feature struct {
 	Name string
 	// Does says what it does, to follow "which": in messages and in `status`.
 	Does string
+	// ActivatedBy says what uses it first, for the reference.
+	ActivatedBy string
 	// Workers says that every worker must know it, beside the masters, who must
 	// know each: one that lacks it is not let into the cluster any more.
 	Workers bool
@@ -116,48 +118,159 @@ type Feature struct {
 }
 
 // All returns the features of this build, in the order of their making.
+//
+//nolint:funlen // a table
 func All() []Feature {
 	return []Feature{
-		{Name: SetUFS, Does: "changes the options of a bound under-store"},
-		{Name: RebindUFS, Does: "gives an under-store that is bound again the cache that it had"},
-		{Name: SessionToken, Does: "has temporary keys of S3 in environment variables", Workers: true, Options: []string{"session_token_env"}},
-		{Name: LoadOptions, Does: "has load jobs with lists, patterns, limits and schedules", Workers: true},
-		{Name: Notices, Does: "keeps a log of changes in the under-stores"},
-		{Name: SyncInterval, Does: "lists an under-store again at intervals", Workers: true, Options: []string{"sync_interval"}},
-		{Name: Rules, Does: "says by path what stays in the cache", Workers: true},
-		{Name: Access, Does: "keeps grants and tokens"},
-		{Name: Generations, Does: "keeps masters that were restored or recovered apart from the old ones"},
-		{Name: Writes, Does: "writes to under-stores", Workers: true, Options: []string{"write", "attributes", "abort_uploads_after"}},
+		{
+			Name: SetUFS, Does: "changes the options of a bound under-store",
+			ActivatedBy: "`millrace ufs set`, or starting `millrace up` with changed `--ufs-opt`",
+		},
+		{
+			Name: RebindUFS, Does: "gives an under-store that is bound again the cache that it had",
+			ActivatedBy: "`millrace ufs add` of a previously unbound under-store that still has cached data. If a master lacks the feature, the cache starts empty. Unbinding with `millrace ufs rm --free` avoids the feature",
+		},
+		{
+			Name: SessionToken, Does: "has temporary keys of S3 in environment variables", Workers: true, Options: []string{"session_token_env"},
+			ActivatedBy: "the under-store option `session_token_env`",
+		},
+		{
+			Name: LoadOptions, Does: "has load jobs with lists, patterns, limits and schedules", Workers: true,
+			ActivatedBy: "`millrace load` with a pattern, more than 1,000 paths, or a flag that selects what or how to load; `millrace jobs set`; `millrace jobs retry` of more than 1,000 files",
+		},
+		{
+			Name: Notices, Does: "keeps a log of changes in the under-stores",
+			ActivatedBy: "`millrace sync`, `sync_interval`, `write=through`, bucket events, and a listing through the S3 gateway after a change was found",
+		},
+		{
+			Name: SyncInterval, Does: "lists an under-store again at intervals", Workers: true, Options: []string{"sync_interval"},
+			ActivatedBy: "the under-store option `sync_interval`",
+		},
+		{
+			Name: Rules, Does: "says by path what stays in the cache", Workers: true,
+			ActivatedBy: "`millrace rules set` and `millrace pin`",
+		},
+		{
+			Name: Access, Does: "keeps grants and tokens",
+			ActivatedBy: "`millrace access grant` and `millrace tokens create`",
+		},
+		{
+			Name: Generations, Does: "keeps masters that were restored or recovered apart from the old ones",
+			ActivatedBy: "`millrace masters restore` or `millrace masters recover --yes`; both also activate `notices`",
+		},
+		{
+			Name: Writes, Does: "writes to under-stores", Workers: true, Options: []string{"write", "attributes", "abort_uploads_after"},
+			ActivatedBy: "the under-store options `write`, `attributes` and `abort_uploads_after`",
+		},
 		{
 			Name: ObjectOptions, Does: "sets encryption, storage class, ACL and tags on objects", Workers: true,
-			Options: []string{"sse", "sse_kms_key", "storage_class", "acl", "tags"},
+			Options:     []string{"sse", "sse_kms_key", "storage_class", "acl", "tags"},
+			ActivatedBy: "the under-store options `sse`, `sse_kms_key`, `storage_class`, `acl` and `tags`",
 		},
-		{Name: DirTimes, Does: "keeps the modification times of directories in object stores"},
-		{Name: JobOwners, Does: "records who submitted a load job or a schedule"},
-		{Name: ReadAhead, Does: "turns read-ahead off for an under-store", Workers: true, Options: []string{"read_ahead"}},
-		{Name: ClientUploads, Does: "passes the multipart uploads of S3 clients through", Workers: true},
-		{Name: Native, Does: "keeps files in the cluster itself", Workers: true, Options: []string{"copies", "quota_bytes", "quota_inodes"}},
-		{Name: Locks, Does: "keeps file locks across hosts"},
-		{Name: WriteBack, Does: "uploads files after their close has returned", Workers: true, Options: []string{"pending_limit", "markers"}},
-		{Name: Snapshots, Does: "keeps snapshots and clones", Workers: true},
-		{Name: CopyJobs, Does: "copies trees between under-stores", Workers: true},
-		{Name: Erasure, Does: "keeps cold native files erasure-coded", Workers: true, Options: []string{"encode_after"}},
-		{Name: Rounds, Does: "uploads in rounds, and keeps links and modes in buckets"},
-		{Name: IndexOption, Does: "turns the attribute index of a bucket on or off", Workers: true, Options: []string{"index"}},
-		{Name: CopyOptions, Does: "has copies with --max-delete, --backup-dir or --ignore-etags", Workers: true},
-		{Name: JobAccounts, Does: "applies file modes to the copies and snapshots of local users"},
-		{Name: LinkOrigins, Does: "authorizes symbolic links of unknown origin by their targets"},
-		{Name: ACLs, Does: "keeps POSIX ACLs on native and write-back paths", Workers: true},
-		{Name: Provisional, Does: "shows new WebHDFS files before they are closed", Workers: true},
-		{Name: UploadETags, Does: "keeps the ETags and parts of S3 uploads to native paths"},
-		{Name: Truncations, Does: "orders O_TRUNC between mounts", Workers: true},
-		{Name: Allocation, Does: "has fallocate, copy_file_range and O_TMPFILE in trees"},
-		{Name: Savepoints, Does: "lets open files outlive their workers", Workers: true},
-		{Name: Epochs, Does: "recognizes masters that start from an old image", Workers: true},
-		{Name: Checksums, Does: "checks each record of the masters' state when it is read"},
-		{Name: Leases, Does: "lets mounts open cached files without asking the leader"},
-		{Name: Inline, Does: "commits small files together with their bytes", Workers: true},
-		{Name: WAL, Does: "keeps the newest Raft entries in a write-ahead log"},
+		{
+			Name: DirTimes, Does: "keeps the modification times of directories in object stores",
+			ActivatedBy: "the first change in a writable S3 bucket once all masters are up and have the feature. Until then writes work, but a leader change loses the directory times",
+		},
+		{
+			Name: JobOwners, Does: "records who submitted a load job or a schedule",
+			ActivatedBy: "the first schedule, or the first load by a caller with a certificate or token, once all masters are up and have the feature. Until then loads work, but a leader change loses their owners",
+		},
+		{
+			Name: ReadAhead, Does: "turns read-ahead off for an under-store", Workers: true, Options: []string{"read_ahead"},
+			ActivatedBy: "the under-store option `read_ahead`",
+		},
+		{
+			Name: ClientUploads, Does: "passes the multipart uploads of S3 clients through", Workers: true,
+			ActivatedBy: "nothing: it never prevents a downgrade. Until all members have it, the S3 gateway stages multipart uploads",
+		},
+		{
+			Name: Native, Does: "keeps files in the cluster itself", Workers: true, Options: []string{"copies", "quota_bytes", "quota_inodes"},
+			ActivatedBy: "binding `native:`, which also activates `writes` and `notices`",
+		},
+		{
+			Name: Locks, Does: "keeps file locks across hosts",
+			ActivatedBy: "the first `flock` or `fcntl` lock on a native or `write=through` path once all masters have the feature. Until then, and with the mount option `locks=local`, locks hold within one mount",
+		},
+		{
+			Name: WriteBack, Does: "uploads files after their close has returned", Workers: true, Options: []string{"pending_limit", "markers"},
+			ActivatedBy: "the first under-store with `write=back`, which also activates `native`",
+		},
+		{
+			Name: Snapshots, Does: "keeps snapshots and clones", Workers: true,
+			ActivatedBy: "the first snapshot or clone",
+		},
+		{
+			Name: CopyJobs, Does: "copies trees between under-stores", Workers: true,
+			ActivatedBy: "the first `millrace copy`, which also activates `load-options`",
+		},
+		{
+			Name: Erasure, Does: "keeps cold native files erasure-coded", Workers: true, Options: []string{"encode_after"},
+			ActivatedBy: "the option `encode_after` with any value, `millrace encode`, or the first encoding by age. That needs no command: with six failure domains it happens to native data that is unchanged for a week, once all members are up and have the feature. For data of an earlier version, the week begins when the leader does",
+		},
+		{
+			Name: Rounds, Does: "uploads in rounds, and keeps links and modes in buckets",
+			ActivatedBy: "the first change or flush under `write=back` once all masters have the feature, or binding a bucket that has an attribute index. The former needs no command",
+		},
+		{
+			Name: IndexOption, Does: "turns the attribute index of a bucket on or off", Workers: true, Options: []string{"index"},
+			ActivatedBy: "the option `index`",
+		},
+		{
+			Name: CopyOptions, Does: "has copies with --max-delete, --backup-dir or --ignore-etags", Workers: true,
+			ActivatedBy: "the first copy with `--max-delete`, `--backup-dir` or `--ignore-etags`",
+		},
+		{
+			Name: JobAccounts, Does: "applies file modes to the copies and snapshots of local users",
+			ActivatedBy: "the first copy, snapshot or clone by a user to whom modes apply",
+		},
+		{
+			Name: LinkOrigins, Does: "authorizes symbolic links of unknown origin by their targets",
+			ActivatedBy: "with security, the first link of unknown origin in a native or write-back path",
+		},
+		{
+			Name: ACLs, Does: "keeps POSIX ACLs on native and write-back paths", Workers: true,
+			ActivatedBy: "the first ACL in a native or write-back path, also one that a change, copy or snapshot finds in a local directory",
+		},
+		{
+			Name: Provisional, Does: "shows new WebHDFS files before they are closed", Workers: true,
+			ActivatedBy: "the first WebHDFS `CREATE` on a native or write-back path, once all have it",
+		},
+		{
+			Name: UploadETags, Does: "keeps the ETags and parts of S3 uploads to native paths",
+			ActivatedBy: "the first S3 upload to a native path, once all masters have it. That needs no command",
+		},
+		{
+			Name: Truncations, Does: "orders O_TRUNC between mounts", Workers: true,
+			ActivatedBy: "the first rewrite of a native or write-back file in a mount, or commit of a large open one, once all members have it. That needs no command",
+		},
+		{
+			Name: Allocation, Does: "has fallocate, copy_file_range and O_TMPFILE in trees",
+			ActivatedBy: "the first `O_TMPFILE`, `fallocate` or `cp` of a large file on such a path, once all masters have it. That needs no command",
+		},
+		{
+			Name: Savepoints, Does: "lets open files outlive their workers", Workers: true,
+			ActivatedBy: "the first write of an upgraded mount or client to a native or write-back path, once all members are up and have it. Open files then outlive their workers. That needs no command",
+		},
+		{
+			Name: Epochs, Does: "recognizes masters that start from an old image", Workers: true,
+			ActivatedBy: "the same write, or the next. Each leader then begins an epoch, which tells masters from an old image apart, and new IDs have 16 digits",
+		},
+		{
+			Name: Checksums, Does: "checks each record of the masters' state when it is read",
+			ActivatedBy: "the same write as `savepoints`, or a minute after all masters of a cluster with native or write-back paths have it. That needs no command. Each master then adds checksums to its records in the background",
+		},
+		{
+			Name: Leases, Does: "lets mounts open cached files without asking the leader",
+			ActivatedBy: "the first use of a native or write-back path by an upgraded mount, once `checksums` is active or if this build has bound the first such path. That needs no command. Mounts then hold read leases",
+		},
+		{
+			Name: Inline, Does: "commits small files together with their bytes", Workers: true,
+			ActivatedBy: "the same write, or the next. The masters then take the bytes of small writes",
+		},
+		{
+			Name: WAL, Does: "keeps the newest Raft entries in a write-ahead log",
+			ActivatedBy: "the same as `checksums`. Each master then appends to a write-ahead log, without a restart, unless its disk is nearly full",
+		},
 	}
 }
 

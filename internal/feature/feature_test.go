@@ -1,9 +1,7 @@
 package feature
 
 import (
-	"os"
 	"regexp"
-	"strings"
 	"testing"
 )
 
@@ -29,19 +27,5 @@ func TestNames(t *testing.T) {
 	}
 	if f, ok := Find("none"); ok || OfOption("none") != "" {
 		t.Errorf("Find of a name that there is not: %v", f)
-	}
-}
-
-// TestFeaturesAreDocumented: operators find what closes the way back.
-func TestFeaturesAreDocumented(t *testing.T) {
-	t.Parallel()
-	text, err := os.ReadFile("../../docs/operating.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, name := range Names() {
-		if !strings.Contains(string(text), "\n| `"+name+"` |") {
-			t.Errorf("docs/operating.md does not say what uses %s", name)
-		}
 	}
 }

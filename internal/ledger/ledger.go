@@ -88,7 +88,7 @@ func Open(f *os.File) (*Ledger, error) {
 	}
 	if l.memory == nil || l.header(0).class != 0 {
 		l.Close()
-		return nil, cmp.Or(err, errors.New("the process had no room for its records; see ulimit -f and ulimit -v"))
+		return nil, cmp.Or(err, errors.New("the process had no space for its records; see ulimit -f and ulimit -v"))
 	}
 	return l, nil
 }

@@ -1,7 +1,7 @@
 package ufskind
 
-// Option is a key of --ufs-opt. The help, the adapters' checks and the Python package's tables are
-// made from these. docs/ufs.md says more.
+// Option is a key of --ufs-opt. The help, the reference, the adapters' checks and the Python package's
+// tables are made from these.
 type Option struct {
 	Key   string
 	Roles Role

@@ -275,11 +275,11 @@ func copyRefusals(t *testing.T, b between) {
 	must.OK(t, second(b.cl.Symlink(bounded(t), "/scratch/refused/link", "d", client.AttrChange{})))
 	b.bindURI(t, "/refusals/again", b.to.URI("sub"), "read-only", b.to.options)
 	for _, c := range []struct{ source, target, want string }{
-		{"/scratch/refused", "/scratch/refused", "one lies in the other"},
-		{"/scratch/refused", "/scratch/refused/d/new", "one lies in the other"},
-		{"/scratch/refused/d", "/scratch/refused", "one lies in the other"},
-		{"/refusals", b.dst + "/all", "one lies in the other"},
-		{"/refusals/again", b.dst + "/sub/new", "one lies in the other"},
+		{"/scratch/refused", "/scratch/refused", "one is inside the other"},
+		{"/scratch/refused", "/scratch/refused/d/new", "one is inside the other"},
+		{"/scratch/refused/d", "/scratch/refused", "one is inside the other"},
+		{"/refusals", b.dst + "/all", "one is inside the other"},
+		{"/refusals/again", b.dst + "/sub/new", "one is inside the other"},
 		{"/scratch/refused/d", "/scratch/refused/link/new", "is a symbolic link"},
 		{"/scratch/refused", b.src + "/new", "is read-only"},
 		{"/scratch/refused", "/unbound", "no under-store is bound"},

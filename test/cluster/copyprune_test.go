@@ -149,7 +149,7 @@ func copyWithBackupDir(t *testing.T, b between) {
 			b.wantModes(t, job.BackupDir, map[string]string{"d": "700"})
 		}
 	}
-	for dir, want := range map[string]string{b.dst + "/old": "must be beside", "/scratch/backups/now/old": "must be beside", "/scratch/backed-up/0/old": "one lies in the other"} {
+	for dir, want := range map[string]string{b.dst + "/old": "must be beside", "/scratch/backups/now/old": "must be beside", "/scratch/backed-up/0/old": "one is inside the other"} {
 		job := copyOf("/scratch/backed-up/0", "/scratch/backups/now")
 		job.BackupDir = dir
 		if _, err := b.cl.StartCopy(bounded(t), job); err == nil || !strings.Contains(err.Error(), want) {
@@ -159,7 +159,7 @@ func copyWithBackupDir(t *testing.T, b between) {
 }
 
 func copyOntoItself(t *testing.T, b between) {
-	const refusal = "one lies in the other"
+	const refusal = "one is inside the other"
 	b.to.fill(t, "data/v2/a")
 	b.bindURI(t, "/aliases/direct", b.to.URI("data"), "read-only", b.to.S3.Options(t)) // not through the proxy
 	b.refuses(t, refusal, "copy", "/aliases/direct/v2", b.dst+"/data", "--delete")

@@ -64,7 +64,7 @@ func TestLoadJobThatDoesNotFit(t *testing.T) {
 		if have := job.Bytes.Loaded + job.Bytes.AlreadyCached; have != has || have < 32<<20 {
 			t.Errorf("the job says that %d bytes are cached, the workers have %d", have, has)
 		}
-		if want := "of 80 MiB: the cache has room for 48 MiB"; !strings.Contains(job.Error, want) {
+		if want := "of 80 MiB: the cache has space for 48 MiB"; !strings.Contains(job.Error, want) {
 			t.Errorf("error %q does not say %q", job.Error, want)
 		}
 		if round > 0 && (job.Files.Loaded != 0 || has != before) {

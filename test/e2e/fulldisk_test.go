@@ -56,7 +56,7 @@ func TestMastersDiskFull(t *testing.T) {
 					u.start()
 				}
 				_, err := u.try("ufs", "add", "/other", other)
-				says(t, err, "the disk of master", "is full", "reads go on", small.Dir)
+				says(t, err, "the disk of master", "is full", "reads continue", small.Dir)
 				_, err = u.try("load", "/")
 				says(t, err, "is full")
 				if got := u.run("cat", "/f"); got != "hello\n" {

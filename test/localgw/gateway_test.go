@@ -154,7 +154,7 @@ func TestVersionThatIsGone(t *testing.T) {
 	}
 }
 
-// A program keeps descriptors of more than the cache has room for. It hears which are
+// A program keeps descriptors of more than the cache has space for. It hears which are
 // wanted back, and as it closes them, others are cached in their place.
 func TestRecallsLetTheCacheEvict(t *testing.T) {
 	const files, size = 9, 4 << 20

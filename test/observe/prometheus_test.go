@@ -48,15 +48,13 @@ func matches(pattern, text string) (all []string) {
 	return all
 }
 
-func TestEachAlertFiresAndIsDocumented(t *testing.T) {
+func TestEachAlertFires(t *testing.T) {
 	t.Parallel()
 	promtool(t, "", "check", "rules", alertsFile)
 	promtool(t, "", "test", "rules", alertsTests)
 	for _, name := range matches(`alert: (\w+)`, read(t, alertsFile)) {
-		for _, file := range []string{alertsTests, "../../docs/monitoring.md"} {
-			if !strings.Contains(read(t, file), name) {
-				t.Errorf("%s lacks %s", file, name)
-			}
+		if !strings.Contains(read(t, alertsTests), name) {
+			t.Errorf("%s lacks %s", alertsTests, name)
 		}
 	}
 }

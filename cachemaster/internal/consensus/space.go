@@ -116,7 +116,7 @@ func (n *Node) CheckSpace() error {
 	if n.Alone() {
 		kind = errs.NoSpace
 	}
-	return errs.E(kind, "", "", fmt.Errorf("the disk of master %s is full, so that nothing can be changed; reads go on", n.id)).
+	return errs.E(kind, "", "", fmt.Errorf("the disk of master %s is full, so that nothing can be changed; reads continue", n.id)).
 		WithHint("free space on the file system of " + n.deps.Dir)
 }
 

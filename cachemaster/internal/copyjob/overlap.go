@@ -23,7 +23,7 @@ const probePrefix = ".millrace-probe-"
 func overlap(a, b string) bool { return nspath.Within(a, b) || nspath.Within(b, a) }
 
 func errOverlap(source, target string) error {
-	return errs.Errorf(errs.Invalid, "%s and %s are the same, or one lies in the other", source, target).WithHint("copy to a path beside the source")
+	return errs.Errorf(errs.Invalid, "%s and %s are the same, or one is inside the other", source, target).WithHint("copy to a path beside the source")
 }
 
 // overlapCheck finds the source under another name.

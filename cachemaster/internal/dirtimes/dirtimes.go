@@ -3,6 +3,27 @@
 //
 // A crash loses the last batch. So that this cannot make a directory look old, a change waits
 // for Raft if the saved time of one of its directories is older than maxUnsavedAge.
+//
+// # Times of directories
+//
+// A directory's modification time advances when it is created, and when an entry in it is created, stored, removed
+// or renamed. The mount that makes the change shows it immediately, using its own clock; other mounts show the
+// leader's time once the invalidation arrives. HDFS and local directories store these times themselves. For S3,
+// the masters store them in Raft under the under-store's URI, so they survive restarts, leader changes, and ufs rm
+// followed by ufs add.
+//   - Changes made directly in the bucket do not update directory times. If other programs write there, base
+//     cleanups on file times.
+//   - Keep clocks synchronized. A mount whose clock is ahead of the leader's keeps its own time, and adds a
+//     microsecond when the leader's advances. But it attributes the leader's first new time to its own change if
+//     that is at most 2 s earlier, so another mount's change within the skew may not show in the time.
+//   - The masters keep the times of 50,000 directories. Beyond that the oldest is evicted, and its time becomes
+//     the minimum for all directories of that under-store, even unchanged ones.
+//   - Writing a/b/c sets the time of each directory it creates, and of their parent. If the leader cannot tell
+//     which are new (just after its election, or with freshness=always), all ancestors get the time.
+//   - Times are saved every 200 ms, and before a leadership transfer. Only a directory's first change in an hour
+//     waits for that Raft write. So if the leader crashes, a directory changed in its last 200 ms can revert to an
+//     earlier time, by at most an hour.
+//   - Saving needs the feature directory-times. Until all masters have it, times are only in the leader's memory.
 package dirtimes
 
 import (

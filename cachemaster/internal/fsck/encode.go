@@ -54,7 +54,7 @@ func (s *Service) Encode(r *api.EncodeRequest, stream api.FsckService_EncodeServ
 			return err
 		}
 		if time.Since(progressed) >= stallTimeout {
-			return errs.Errorf(errs.Unknown, "nothing was encoded for %v", stallTimeout).WithHint("the leader logs why, and goes on trying")
+			return errs.Errorf(errs.Unknown, "nothing was encoded for %v", stallTimeout).WithHint("the leader logs why, and keeps trying")
 		}
 		if err := wait.For(ctx, countEvery+restShare*time.Since(began)); err != nil {
 			return err

@@ -269,7 +269,7 @@ func (s *Service) mayRemove(ctx context.Context, servers []raft.Server, id strin
 		return nil
 	}
 	return &rpcerr.Outside{Err: errs.E(errs.Unavailable, "remove master", id, fmt.Errorf(
-		"the group could not go on without it: of the %d others %s cannot take part", len(others), strings.Join(away, ", "))).
+		"the group could not continue without it: of the %d others %s cannot take part", len(others), strings.Join(away, ", "))).
 		WithHint("bring those back first, or remove them first")}
 }
 

@@ -1,6 +1,6 @@
 // Package manifest owns the file format in which Millrace keeps what an object store does not: types,
 // modes, owners, times and links. Copies have a manifest, and so has a bucket under write-back, as its
-// attribute index. docs/copies.md describes the format.
+// attribute index. FORMAT.md describes it.
 //
 // Invariant: Scan yields only valid lines, in the order of their paths, of which none leads out of the root.
 package manifest

@@ -123,7 +123,7 @@ func changedOptions(cfg Config, old fsm.Mount, changes map[string]string) (*fsm.
 			if n, err := size.ParseBytes(value); err != nil || int64(n) != old.BlockSize {
 				return nil, errs.E(errs.Invalid, opSetUFS, string(old.Path), fmt.Errorf(
 					"%s stays %s: the names of all cached pages are made with it", key, size.Bytes(old.BlockSize))).
-					WithHint("bind the under-store anew to change it, which begins with an empty cache: ufs rm, then ufs add")
+					WithHint("bind the under-store again to change it, which begins with an empty cache: ufs rm, then ufs add")
 			}
 		case key == ufs.OptionCopies && value == "": // its default was chosen once, and nothing lowers it unasked
 		case value == "":

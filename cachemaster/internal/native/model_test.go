@@ -358,7 +358,7 @@ func (m *model) judge() {
 		for _, p := range m.paths("", syscall.S_IFREG) {
 			n := m.names[p]
 			heldBack := n.wasMarker || e.refusedAt.After(m.changed[p])
-			if e.unconfirmed && heldBack || m.wasInTheWay(e.newest) { // limits in docs/writeback.md
+			if e.unconfirmed && heldBack || m.wasInTheWay(e.newest) { // limits in writeback/doc.go
 				continue
 			}
 			if n.data == e.data && !m.repeated[e.data] && n.inode == 0 && !m.wasInTheWay(e.key) && (len(n.history) == 0 || n.history[len(n.history)-1].closed.Before(e.at)) {

@@ -219,7 +219,7 @@ func (r *jobRun) explain(p *loadjob.Progress) {
 	if p.State != loadjob.Failed || o.Fill || !r.full.Load() && p.Bytes.Listed <= space {
 		return
 	}
-	text := fmt.Sprintf("loaded %s of %s: the cache has room for %s",
+	text := fmt.Sprintf("loaded %s of %s: the cache has space for %s",
 		sizeText(p.Bytes.Loaded+p.Bytes.AlreadyCached), sizeText(p.Bytes.Listed), sizeText(space))
 	if o.Replicas > 1 {
 		text += fmt.Sprintf(" in %d replicas", o.Replicas)

@@ -46,7 +46,7 @@ func (s *Scheduler) resumeFailures(ctx context.Context, j *fsm.Job) (c *jobfiles
 		return c
 	}
 	if ctx.Err() == nil {
-		s.Log.Warn("a load job goes on without the names of what has failed so far", "job", j.ID, "error", err)
+		s.Log.Warn("a load job continues without the names of what has failed so far", "job", j.ID, "error", err)
 	}
 	return s.Files.Collect(j.ID)
 }
@@ -116,7 +116,7 @@ func failureRecord(f loadjob.Failure) jobfiles.Failure {
 		Held: errors.Is(f.Err, errs.NoSpace) || errors.Is(f.Err, errs.NotCached),
 	}
 	if full, ok := errors.AsType[*noSpaceError](f.Err); ok {
-		out.Reason = "no room in the cache of worker " + full.worker
+		out.Reason = "no free space in the cache of worker " + full.worker
 	}
 	return out
 }

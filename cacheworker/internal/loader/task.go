@@ -62,11 +62,11 @@ func (k *task) noSpace(cause error) error {
 			text += fmt.Sprintf("; %v are pinned", size.Bytes(d.Pinned))
 		}
 		if d.Limit < d.Capacity && d.State == tier.StateOK {
-			text += fmt.Sprintf("; its file system has room for %v of them, beyond what free_share keeps free", size.Bytes(d.Limit))
+			text += fmt.Sprintf("; its file system has space for %v of them, beyond what free_share keeps free", size.Bytes(d.Limit))
 		}
 		dirs = append(dirs, text)
 	}
-	text := fmt.Sprintf("no room in the cache of worker %s (%s)", k.Worker, strings.Join(dirs, "; "))
+	text := fmt.Sprintf("no free space in the cache of worker %s (%s)", k.Worker, strings.Join(dirs, "; "))
 	if k.claim != nil { // the master gives the advice, once for the job
 		return errs.E(errs.NoSpace, "", "", fmt.Errorf("%s: %w", text, cause))
 	}

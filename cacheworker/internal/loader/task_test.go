@@ -20,7 +20,7 @@ func TestNoSpaceNamesAFullFileSystem(t *testing.T) {
 	}
 	defer store.Close()
 	k := &task{Config: &Config{Tier: store}}
-	if err := k.noSpace(errs.NoSpace); !strings.Contains(err.Error(), "; its file system has room for ") {
+	if err := k.noSpace(errs.NoSpace); !strings.Contains(err.Error(), "; its file system has space for ") {
 		t.Error(err)
 	}
 }

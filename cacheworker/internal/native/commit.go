@@ -245,7 +245,7 @@ func (s *Service) putOff(ctx context.Context, reply *api.TreeChangeReply, since 
 	case reply.GetDegraded():
 		return s.gaveUp(errors.New("too few workers are up that have the first bytes of the file"))
 	}
-	return errs.Errorf(errs.NoSpace, "the under-store's %s is reached, and uploads have made no room within %v", ufs.OptionPendingLimit, s.Node.Stall).
+	return errs.Errorf(errs.NoSpace, "the under-store's %s is reached, and uploads have freed no space within %v", ufs.OptionPendingLimit, s.Node.Stall).
 		WithHint("see `millrace pending`")
 }
 

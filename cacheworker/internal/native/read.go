@@ -32,7 +32,7 @@ const (
 	rewritePause = 100 * time.Millisecond
 )
 
-var errRewriting error = errs.Errorf(errs.Unavailable, "the file's object is being stored anew").WithHint("try again")
+var errRewriting error = errs.Errorf(errs.Unavailable, "the file's object is being stored again").WithHint("try again")
 
 func (s *Service) ask(ctx context.Context, call func(context.Context, api.SegmentServiceClient) error) error {
 	ctx, cancel := context.WithTimeout(ctx, readTimeout)

@@ -8,6 +8,35 @@
 //   - What is fetched ahead of a sequential reader and never read is at most twice what it has read,
 //     rounded up to a page.
 //   - For a random reader it is at most seven times the pages that it has missed (random.go).
+//
+// # Read-ahead
+//
+// The window. An object store answers after tens of milliseconds and limits each connection, so speed comes from
+// concurrent requests. A worker measures for each under-store how many are useful. It doubles their number while
+// requests do not get slower, and settles at twice what fills the link, the disk or max_bandwidth; up to 16 are
+// allowed in any case. 503 SlowDown halves it. fetch_concurrency, max_inflight_bytes, load_concurrency and
+// readahead_max are upper limits; their defaults suffice for 100 Gbit/s. Requests that a reader is waiting for are
+// not held back by the window.
+//
+// Within a file. A sequential reader is fetched for up to twice what it has read so far, in requests that grow
+// from 1 MiB to their full size. Beyond 16 MiB, that distance grows only while the reader has to wait. For that,
+// all readers share the window and an eighth of the smallest cache directory, and it is halved if read-ahead is
+// evicted unread. If a file is spread over the workers, each fetches its own blocks, once the reader has come to
+// it. A reader that jumps, like a scan of some Parquet columns, is expected to stop where its earlier runs did.
+// Nothing is fetched ahead of one that skips a third of the bytes at short distances, as opening a mapped Arrow
+// file does. The kernel still reads the mount's read_ahead around each page fault.
+//
+// Random reads fetch the pages that they touch. When separate misses reach an eighth of a block's pages, the rest
+// of the block is fetched in parallel, if an eighth of the cache stays free. So a shuffled epoch over an LMDB does
+// not wait for each page. Misses that up to six passes in one direction explain, such as those of a column scan,
+// do not cause this.
+//
+// Waste. At most twice the bytes that a reader has used are fetched in vain; for random reads, seven times the
+// pages that were missed. A file that is read by passthrough is assumed to be read as far as earlier ones, which
+// is checked after every 256 MiB. millrace_worker_readahead_bytes_total less
+// millrace_worker_readahead_used_bytes_total is what nobody has read so far. The under-store option read_ahead=off
+// turns this fetching off, and also listing ahead. Hints for files of up to 256 KiB, such as Python's prefetch,
+// are then ignored too. The kernel's own read-ahead stays.
 package readahead
 
 import (

@@ -10,6 +10,28 @@
 //     One that asks again has lost its copy, for which others may wait, and is referred to the owner.
 //   - Apart from that, a holder is the source of a page for two workers at most, and so is the owner.
 //   - The table is bounded, and only a hint: forgetting starts a new tree.
+//
+// # One file on many hosts
+//
+// When many hosts read one model, their workers copy it from each other. While none fails or loses its copy, no
+// worker sends the file more than twice. This applies to files of 8 MiB or more in clusters of four or more
+// workers, and also to load --replicas.
+//  1. Before each fetch, a worker asks the owner where to read. The owner sends a page to the first two workers,
+//     and refers later ones to those that asked earlier, two to each.
+//  2. Those pass the page on as it arrives. They fetch nothing for others, so hosts may read different parts of
+//     the file.
+//  3. What a source fails to deliver comes from the owner. Workers report their slowest source, and the owner
+//     prefers others to it for 10 to 20 s.
+//
+// The owner forgets who has a part of the file a minute after it was last asked for. Workers of release 3e567cdb
+// and earlier neither give nor follow referrals. millrace_worker_peer_referred_bytes_total counts the bytes read
+// by referral.
+//
+// Files of that size can fill the links, so in a cluster of any size a slow answer is not taken for a failure at
+// once:
+//   - A worker gives up on an owner or source after 2 times peer_timeout if that does not answer a new connection
+//     either. Otherwise it waits 8 times that, and once more for each hop from the owner.
+//   - A reader hedges a request to its own host's worker after 4 s; sooner if that or the owner has failed or is suspect.
 package referral
 
 import (

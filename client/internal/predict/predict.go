@@ -13,6 +13,21 @@
 //     read are at most twice those that were read.
 //   - Concurrent runs share one budget of bytes, and use no more of it than their rate needs (window.go).
 //   - Memory is bounded, and an access looks at a bounded part of its listing.
+//
+// # Read-ahead
+//
+// Across files. Mounts and gateways tell the owners which files will be read, on any host. Go programs turn this
+// on with Client.ReadAhead. It begins after four files of a directory:
+//   - In the order of names: the next files, enough for about half a second of reading. That is at most 128 files
+//     for a reader, and for all readers of a mount or gateway 128 MiB or an eighth of the smallest cache. The
+//     reading host fills its replicas ahead too, while it has free space. Without a cached listing, about 1,000
+//     names are listed ahead at a time, after eight reads that took more than 10 ms.
+//   - In any order: the rest of the directory, while reads take 10 to 500 ms and an eighth of the owner's cache is
+//     free. A mount needs the whole listing in its entry_cache; a gateway knows the first 65,536 names.
+//
+// Of each file, as much of the beginning is fetched as was read of earlier ones, up to 16 MiB. So a scan of
+// headers fetches only headers. A lost hint costs time only. Workers of release 3e567cdb and earlier follow hints
+// only from their own host, for files of up to 256 KiB.
 package predict
 
 import (

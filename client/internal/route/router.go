@@ -18,6 +18,32 @@
 //     not expected to answer, and a few for reads that have waited very long. None begins
 //     before Config.HedgeThreshold.
 //   - The membership of a cluster never goes back to an older epoch.
+//
+// # Failover and hedging
+//
+// While the under-store works, reads need only one responsive worker.
+//   - A request fails. The reader tries the next owner immediately. A circuit breaker makes the failed worker a
+//     last resort for 1 s, doubling with each failure up to 10 s. Then one request probes it, and a response
+//     closes the breaker.
+//   - A read is slow: above that worker's recent p95, and at least 0.1 s. The reader sends a hedged request to the
+//     next owner, and takes the first response. client.hedge_share limits hedging to 5 % of reads, except for
+//     workers that have failed, lost three such races in a row, or are suspect. Neighboring reads of one file that
+//     waited together are one race. millrace_client_hedges_total counts these requests. Large files at the host's
+//     own worker are hedged later.
+//   - The second worker is slow too. The reader tries a third, and so on. A slow worker that does not answer a new
+//     connection within 1 s either is treated as partitioned or frozen, and the hedging limit does not apply. If
+//     all others have failed, the reader retries them rather than wait for it.
+//   - A read has waited 2 s since its last request. It goes to another worker regardless, up to 16 reads at a time
+//     per client. This helps when all readers are stuck on a worker whose under-store hangs.
+//   - The under-store refuses one worker, or hides a file from it. The reader tries each other owner once, since
+//     one worker may have wrong keys or lack a file system (ufs.md).
+//   - No worker answers. Each attempt times out after client.read_timeout, and the read after
+//     client.read_retry_for.
+//
+// client.hedge_threshold raises the 0.1 s, and postpones the first hedge of a read whatever its reason. Use it if
+// cold reads normally take seconds or saturate the link, since each hedge may fetch the bytes again.
+//
+// performance.md has measured failover times.
 package route
 
 import (
