@@ -42,7 +42,7 @@ type Caller struct {
 type Token struct {
 	ID      string    `json:"id"` // of a key pair, its access key
 	Name    string    `json:"name"`
-	S3      bool      `json:"s3"`
+	S3      bool      `json:"s3"` // it is a key pair
 	Created time.Time `json:"created"`
 	Expires time.Time `json:"expires,omitzero"`
 	// Secret is set by CreateToken alone, and cannot be had again.

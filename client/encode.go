@@ -14,7 +14,7 @@ import (
 // EncodeProgress counts the bytes of the files at and below a path, by how they are kept.
 type EncodeProgress struct {
 	EncodedBytes int64 `json:"encoded_bytes"`
-	PendingBytes int64 `json:"pending_bytes"`
+	PendingBytes int64 `json:"pending_bytes"` // still to be encoded
 	// WritingBytes share a segment with a file that is open. They are encoded when that is closed.
 	WritingBytes int64 `json:"writing_bytes"`
 	// UnreadableBytes have no good copy on a worker that is up. They are encoded when they have one.

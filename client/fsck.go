@@ -105,7 +105,7 @@ type FsckOptions struct {
 // FsckFinding is one thing that is wrong. A file that cannot be read has one for each cause and
 // each of its first 100 names.
 type FsckFinding struct {
-	Kind   string `json:"kind"`
+	Kind   string `json:"kind"` // "inconsistent", "damaged", "unavailable", "suspect", "degraded", "unchecked" or "unreferenced"
 	Path   string `json:"path,omitempty"`
 	Detail string `json:"detail"`
 	// Bytes of the file are affected. Ranges are the first 16 of those that cannot be read.

@@ -22,8 +22,8 @@ type GroupMember struct {
 	// rebuilt), "joining" (it catches up,
 	// and has no vote yet) or "waiting" (to be added).
 	State        string `json:"state"`
-	AppliedIndex uint64 `json:"applied_index"`
-	Version      string `json:"version"` // of its program; empty: unknown, or an older one
+	AppliedIndex uint64 `json:"applied_index"` // of the last entry of the Raft log that it has applied
+	Version      string `json:"version"`       // of its program; empty: unknown, or an older one
 }
 
 // Masters lists the group of the masters, in the order of their IDs.

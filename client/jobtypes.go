@@ -9,11 +9,11 @@ import (
 // JobSums count the files or the bytes of a load job. In a final state that
 // is not JobCanceled, Listed = Loaded + AlreadyCached + Failed + Gone.
 type JobSums struct {
-	Listed        int64 `json:"listed"`
+	Listed        int64 `json:"listed"` // found so far
 	Loaded        int64 `json:"loaded"`
-	AlreadyCached int64 `json:"already_cached"`
+	AlreadyCached int64 `json:"already_cached"` // nothing of them had to be fetched; in a copy, unchanged
 	Failed        int64 `json:"failed"`
-	Gone          int64 `json:"gone"`
+	Gone          int64 `json:"gone"` // removed after they were listed
 	// NoRoom is what did not fit in a job with LoadOptions.Fill. In others that has failed.
 	NoRoom int64 `json:"no_room,omitempty"`
 	// Removed is what a copy with Delete has removed from its target. It is not among the listed.

@@ -17,8 +17,8 @@ type Schedule struct {
 	Paths     []string    `json:"paths"` // as in Job, like the next two
 	ListPaths int64       `json:"list_paths,omitempty"`
 	Options   LoadOptions `json:"options,omitzero"`
-	Every     string      `json:"every"`
-	OnChange  bool        `json:"on_change"`
+	Every     string      `json:"every"`         // its interval; empty without one
+	OnChange  bool        `json:"on_change"`     // it also runs when its files change
 	Next      time.Time   `json:"next,omitzero"` // by Every
 	LastJob   string      `json:"last_job"`
 	Owner     string      `json:"owner,omitempty"` // as in Job

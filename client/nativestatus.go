@@ -10,7 +10,7 @@ import (
 // NativeStatus is what the leader found when it last counted the copies of the files that the
 // cluster keeps itself: native ones, and those of under-stores with write=back.
 type NativeStatus struct {
-	Surveyed time.Time `json:"surveyed"`
+	Surveyed time.Time `json:"surveyed"` // when the leader last counted the copies
 	// UFS are the native and write-back under-stores that the caller may read as a whole, by path.
 	UFS []NativeUFS `json:"ufs"`
 	// The rest are sums since the leader's process started.
@@ -81,7 +81,7 @@ func backlogOf(b *api.Backlog) *Backlog {
 // DurableStatus is what one worker keeps of native and write-back files, in its durable_dir and extra_durable_dirs.
 type DurableStatus struct {
 	FailureDomain string `json:"failure_domain"`
-	Replicas      int64  `json:"replicas"`
+	Replicas      int64  `json:"replicas"` // of segments, on its disks
 	StoredBytes   int64  `json:"stored_bytes"`
 	// BadReplicas are missing, short or damaged, and not replaced yet.
 	BadReplicas int64 `json:"bad_replicas"`

@@ -31,13 +31,13 @@ const (
 // PendingChange is a change that an under-store with write=back does not have yet, or a conflict.
 type PendingChange struct {
 	Path    string    `json:"path"`
-	State   string    `json:"state"`
+	State   string    `json:"state"` // "waiting", "open", "uploading", "held", "refused" or "conflict"
 	Dir     bool      `json:"dir"`
 	Delete  bool      `json:"delete"` // the object is to be removed
 	Size    int64     `json:"size"`
-	Since   time.Time `json:"since"`
-	Reason  string    `json:"reason,omitempty"` // for people
-	SavedAs string    `json:"saved_as,omitempty"`
+	Since   time.Time `json:"since"`              // when the change was made
+	Reason  string    `json:"reason,omitempty"`   // for people
+	SavedAs string    `json:"saved_as,omitempty"` // of a conflict, where the cluster's version is kept
 }
 
 func pendingChangesOf(keys []*api.PendingKey) []PendingChange {

@@ -47,9 +47,9 @@ type Snapshot struct {
 	Path   string    `json:"path"`
 	Source string    `json:"source"` // as it was named then
 	Clone  bool      `json:"clone"`
-	Method string    `json:"method"`
-	State  string    `json:"state"`
-	Time   time.Time `json:"time"` // that it shows; of objects, when their listing began
+	Method string    `json:"method"` // "share", "versions", "copy" or "reference"
+	State  string    `json:"state"`  // "creating", "ready", "failed", "removing" or "removed"
+	Time   time.Time `json:"time"`   // that it shows; of objects, when their listing began
 	// While it is created, Files and Bytes are those that were found so far.
 	Files     int64 `json:"files"`
 	Bytes     int64 `json:"bytes"`
@@ -58,7 +58,7 @@ type Snapshot struct {
 	// LeftOut counts the objects whose keys have no place in a tree, and Reasons names the first of them.
 	LeftOut int64    `json:"left_out"`
 	Reasons []string `json:"reasons,omitempty"`
-	Failure string   `json:"failure,omitempty"`
+	Failure string   `json:"failure,omitempty"` // why it has failed
 }
 
 func lowered(name fmt.Stringer, prefix string) string {
@@ -106,7 +106,7 @@ type SnapshotOptions struct {
 
 // SnapshotPlan is how a snapshot would be made.
 type SnapshotPlan struct {
-	Method string `json:"method"`
+	Method string `json:"method"`           // as in Snapshot
 	Reason string `json:"reason,omitempty"` // why MethodVersions is not possible
 	Copies int    `json:"copies"`           // that the cluster keeps of each byte
 }

@@ -201,9 +201,9 @@ func (o LeftOut) MarshalJSON() ([]byte, error) {
 
 // BlockLocation says where a block of a file is cached.
 type BlockLocation struct {
-	Index       uint32   `json:"index"`
+	Index       uint32   `json:"index"` // of the block in the file, from 0
 	CachedBytes int64    `json:"cached_bytes"`
-	Workers     []string `json:"workers"`
+	Workers     []string `json:"workers"` // that have some of it
 }
 
 // Usage sums what is at and below a path.
@@ -268,8 +268,8 @@ const (
 // Status is the state of the cluster.
 type Status struct {
 	ClusterID string         `json:"cluster_id"`
-	Leader    string         `json:"leader"` // a master's ID; empty when there is none
-	Serving   bool           `json:"serving"`
+	Leader    string         `json:"leader"`  // a master's ID; empty when there is none
+	Serving   bool           `json:"serving"` // the cluster serves reads
 	Masters   []MasterStatus `json:"masters"`
 	Workers   []WorkerStatus `json:"workers"`
 	UFS       []UFSMount     `json:"ufs"`
@@ -363,10 +363,10 @@ type MasterStatus struct {
 // WorkerStatus is one worker of a Status.
 type WorkerStatus struct {
 	ID          string       `json:"id"`
-	Address     string       `json:"address"` // gRPC
-	DataAddress string       `json:"data_address"`
-	HTTPAddress string       `json:"http_address"`
-	State       string       `json:"state"` // "live", "suspect", "lost", "draining"
+	Address     string       `json:"address"`      // gRPC
+	DataAddress string       `json:"data_address"` // of the data plane
+	HTTPAddress string       `json:"http_address"` // of its metrics and health checks
+	State       string       `json:"state"`        // "live", "suspect", "lost", "draining"
 	Tiers       []TierStatus `json:"tiers"`
 	Version     string       `json:"version"` // empty: unknown, or an older one
 	// OpenFiles counts those that are being written through it. TakesWrites is false once it knows of its drain.
@@ -381,12 +381,12 @@ type WorkerStatus struct {
 
 // TierStatus is one cache directory of a worker.
 type TierStatus struct {
-	Medium        string `json:"medium"`
+	Medium        string `json:"medium"` // "memory", "ssd" or "hdd"
 	Dir           string `json:"dir"`
 	CapacityBytes int64  `json:"capacity_bytes"`
 	UsedBytes     int64  `json:"used_bytes"`
-	HeldBytes     int64  `json:"held_bytes"`
-	State         string `json:"state"`
+	HeldBytes     int64  `json:"held_bytes"` // of files that have left the cache, but may still be open
+	State         string `json:"state"`      // "ok", "failed" or "closed"
 	// PinnedBytes count of PinLimitBytes, which is what pin_share allows.
 	PinnedBytes   int64 `json:"pinned_bytes,omitempty"`
 	PinLimitBytes int64 `json:"pin_limit_bytes,omitempty"`
@@ -394,16 +394,16 @@ type TierStatus struct {
 
 // Counters are sums over the cluster's processes since each started.
 type Counters struct {
-	BytesServed      int64            `json:"bytes_served"`
-	UFSBytesRead     int64            `json:"ufs_bytes_read"`
-	UFSListBytes     int64            `json:"ufs_list_bytes"`
-	UFSRequests      map[string]int64 `json:"ufs_requests"`
-	PageHits         int64            `json:"page_hits"`
-	PageMisses       int64            `json:"page_misses"`
+	BytesServed      int64            `json:"bytes_served"`   // by workers to readers
+	UFSBytesRead     int64            `json:"ufs_bytes_read"` // of objects, fetched from under-stores
+	UFSListBytes     int64            `json:"ufs_list_bytes"` // of their listings
+	UFSRequests      map[string]int64 `json:"ufs_requests"`   // by operation
+	PageHits         int64            `json:"page_hits"`      // pages that were served from the cache
+	PageMisses       int64            `json:"page_misses"`    // pages that had to be fetched
 	ChecksumErrors   int64            `json:"checksum_errors"`
 	EvictedBytes     int64            `json:"evicted_bytes"`
-	OpensPassthrough int64            `json:"opens_passthrough"`
-	OpensCopy        int64            `json:"opens_copy"`
+	OpensPassthrough int64            `json:"opens_passthrough"`        // opens whose reads the kernel serves from the cached file
+	OpensCopy        int64            `json:"opens_copy"`               // opens whose reads go through the mount
 	RecoveryFiles    int64            `json:"recovery_files,omitempty"` // that the workers keep now; see Client.RecoveryFiles
 	// UFSBytesForReads is the part of UFSBytesRead that was fetched for readers, read-ahead
 	// included, and not for load jobs.

@@ -21,8 +21,8 @@ const (
 
 // Difference is a name that differs between two trees.
 type Difference struct {
-	Path   string `json:"path"` // below the trees; "." for themselves
-	Change string `json:"change"`
+	Path   string `json:"path"`   // below the trees; "." for themselves
+	Change string `json:"change"` // "added", "removed", "modified" or "attributes"
 	Dir    bool   `json:"dir"`
 }
 

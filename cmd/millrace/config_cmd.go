@@ -51,8 +51,8 @@ func newConfigCheckCommand(a *app) *cobra.Command {
 type configRow struct {
 	Key    string `json:"key"`
 	Value  any    `json:"value"`
-	Origin string `json:"origin"`
-	Env    string `json:"env"`
+	Origin string `json:"origin"` // what has set it
+	Env    string `json:"env"`    // the variable that sets it
 }
 
 func newConfigShowCommand(a *app) *cobra.Command {

@@ -150,6 +150,6 @@ type fsckFinding struct {
 type fsckSummary struct {
 	client.FsckSummary
 
-	Kind  string `json:"kind"` // "summary"
-	Sound bool   `json:"sound"`
+	Kind  string `json:"kind"`  // "summary"
+	Sound bool   `json:"sound"` // the trees are consistent, and all files can be read
 }

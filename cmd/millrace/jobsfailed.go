@@ -70,7 +70,7 @@ type jobJSON struct {
 	*client.Job
 
 	Failures []document.Failure `json:"failures"`
-	Unnamed  int64              `json:"unnamed_failures"`
+	Unnamed  int64              `json:"unnamed_failures"` // failures that Failures does not list
 }
 
 func jobDocument(j *client.Job, names []client.JobFailure, unnamed int64) jobJSON {

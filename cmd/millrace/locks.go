@@ -39,11 +39,11 @@ To free a lock, end its process. The locks of a mount that has died or is cut of
 // lockedRange is one line of `millrace locks`.
 type lockedRange struct {
 	Path    string    `json:"path"`
-	Removed bool      `json:"removed"`
-	Kind    string    `json:"kind"`
-	Mode    string    `json:"mode"`
-	Start   uint64    `json:"start"`
-	End     *uint64   `json:"end"` // included; nil: the file's end
+	Removed bool      `json:"removed"` // the file has no name any more
+	Kind    string    `json:"kind"`    // "fcntl" or "flock"
+	Mode    string    `json:"mode"`    // "shared" or "exclusive"
+	Start   uint64    `json:"start"`   // the first byte
+	End     *uint64   `json:"end"`     // included; nil: the file's end
 	PID     uint32    `json:"pid"`
 	UID     uint32    `json:"uid"`
 	Command string    `json:"command"`

@@ -24,7 +24,7 @@ const remountHelper = "mount.fuse.millrace"
 // defaultMasterPort is that of a master whose address names none.
 const defaultMasterPort = "7760"
 
-// systemDataDir is for mounts at boot time, when HOME is not set.
+// systemDataDir is for mounts at boot time, when HOME is not set, unless they name another.
 const systemDataDir = "/var/lib/millrace/mount"
 
 // runAs is run for a whole command line, the program's own name first: what
@@ -140,7 +140,7 @@ func (c *helperCall) flags(home string) []string {
 // sortOptions returns the flags that some options become, and the options that stay.
 func (c *helperCall) sortOptions(home string) (out, passed []string) {
 	http, dataDir := "127.0.0.1:0", "" // any port: a host has many mounts
-	if home == "" {
+	if home == "" && !c.configuresDataDir() {
 		dataDir = systemDataDir
 	}
 	for _, o := range c.options {
@@ -164,6 +164,26 @@ func (c *helperCall) sortOptions(home string) (out, passed []string) {
 		out = append(out, "--data-dir", dataDir)
 	}
 	return append(out, "--http-listen", http), passed
+}
+
+// configuresDataDir reports whether the file of the option config sets fuse.data_dir. The mount
+// itself reports what is wrong with that file, and is the only reader of one that is a pipe.
+func (c *helperCall) configuresDataDir() bool {
+	src := launch.Sources(nil)
+	for _, o := range c.options {
+		if name, ok := strings.CutPrefix(o, "config="); ok {
+			src.File = name
+		}
+	}
+	info, err := os.Stat(src.File)
+	if err != nil || !info.Mode().IsRegular() {
+		return false
+	}
+	if src.Data, err = os.ReadFile(src.File); err != nil {
+		return false
+	}
+	_, loaded, err := launch.Load(src)
+	return err == nil && loaded.Origin("fuse.data_dir") != ""
 }
 
 // ignoredOption reports whether an option of mount(8) changes nothing here:

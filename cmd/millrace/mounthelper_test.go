@@ -1,8 +1,13 @@
 package main
 
 import (
+	"os"
+	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
+
+	"millrace/internal/must"
 
 	"github.com/google/go-cmp/cmp"
 )
@@ -51,5 +56,25 @@ func TestCommandLine(t *testing.T) {
 	args, err := commandLine([]string{mountHelper, ":/", "/m"}, "")
 	if got := strings.Join(args, " "); err != nil || !strings.Contains(got, "--data-dir "+systemDataDir) {
 		t.Errorf("without a home: %s, %v", got, err)
+	}
+}
+
+func TestMountHelperKeepsTheConfiguredDataDir(t *testing.T) {
+	file := filepath.Join(t.TempDir(), "millrace.toml")
+	for _, c := range []struct{ config, options, want string }{
+		{"[fuse]\ndata_dir = '/srv/mounts'", "", ""},
+		{"[fuse]\ndata_dir = '/srv/mounts'", ",data_dir=/d", "/d"},
+		{"[fuse]\nallow_other = true", "", systemDataDir},
+	} {
+		must.OK(t, os.WriteFile(file, []byte(c.config), 0o600))
+		args, err := commandLine([]string{mountHelper, ":/", "/m", "-o", "config=" + file + c.options}, "")
+		must.OK(t, err)
+		got := ""
+		if i := slices.Index(args, "--data-dir"); i >= 0 {
+			got = args[i+1]
+		}
+		if got != c.want {
+			t.Errorf("%q%s: --data-dir is %q, want %q", c.config, c.options, got, c.want)
+		}
 	}
 }

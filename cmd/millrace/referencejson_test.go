@@ -10,6 +10,7 @@ import (
 	"strings"
 	"testing"
 	"time"
+	"unicode"
 
 	"millrace/cachemaster"
 	"millrace/client"
@@ -89,7 +90,8 @@ func describeJSON(t *testing.T, p *reference.Page) {
 		}
 	}
 	p.Text("# JSON output", "What commands print with `-o json`. Fields may be added, but none is removed or changed. "+
-		"An optional one is left out when it is empty. The HTTP API has the same objects, and [openapi.json](../openapi.json) describes it.")
+		"An optional one is left out when it is empty. Sizes are in bytes, and times follow RFC 3339. "+
+		"A field that ends in `_base64` has the bytes of a path that is not valid UTF-8. The HTTP API has the same objects, and [openapi.json](../openapi.json) describes it.")
 	p.Table([]string{"command", "prints", "object"}, rows)
 	tables := map[string][][]string{}
 	for len(tables) < len(d.types) { // describing one may find more
@@ -163,9 +165,14 @@ func (d *typeDescriber) comment(t reflect.Type, field string) string {
 	dir := strings.TrimPrefix(t.PkgPath(), "millrace/")
 	d.docs.load(dir)
 	st := d.docs.structs[dir][t.Name()]
+	var shared string // a comment may describe the next fields too
 	for _, f := range st.Fields.List {
+		shared = cmp.Or(f.Doc.Text(), shared)
 		if slices.ContainsFunc(f.Names, func(n *ast.Ident) bool { return n.Name == field }) {
 			words := strings.Fields(f.Doc.Text() + " " + f.Comment.Text())
+			if len(words) == 0 && slices.Contains(strings.FieldsFunc(shared, func(r rune) bool { return !unicode.IsLetter(r) }), field) {
+				words = strings.Fields(shared)
+			}
 			for i, word := range words {
 				bare := strings.TrimRight(word, ".,:;")
 				if other, ok := t.FieldByName(bare); ok && other.Tag.Get("json") != "" {

@@ -57,14 +57,14 @@ func backlogsBetween(before, now *client.Status, period time.Duration) (all []to
 
 // topRates say how fast the counters of a worker or a cluster grew.
 type topRates struct {
-	Served   float64 `json:"served_bytes_per_second"`
-	Fetched  float64 `json:"fetched_bytes_per_second"`
+	Served   float64 `json:"served_bytes_per_second"`  // by workers to readers
+	Fetched  float64 `json:"fetched_bytes_per_second"` // from under-stores
 	Evicted  float64 `json:"evicted_bytes_per_second"`
 	Requests float64 `json:"ufs_requests_per_second"`
 	Hits     float64 `json:"page_hits_per_second"`
 	Misses   float64 `json:"page_misses_per_second"`
-	ForReads float64 `json:"fetched_for_reads_bytes_per_second"`
-	Passed   float64 `json:"passthrough_bytes_per_second"`
+	ForReads float64 `json:"fetched_for_reads_bytes_per_second"` // the part of Fetched that is not for load jobs
+	Passed   float64 `json:"passthrough_bytes_per_second"`       // the lengths of the files that were opened by passthrough
 }
 
 // growth is the rate of a counter. One that fell belongs to a process that was restarted.

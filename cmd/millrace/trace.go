@@ -109,16 +109,16 @@ func runTrace(ctx context.Context, out *printer, point string, filter *traceFilt
 // traceLine is an event in JSON.
 type traceLine struct {
 	Time       time.Time `json:"time"`
-	Op         string    `json:"op"`
+	Op         string    `json:"op"` // the system call
 	Path       string    `json:"path"`
 	PathBase64 string    `json:"path_base64,omitempty"`
-	To         string    `json:"to,omitempty"`
+	To         string    `json:"to,omitempty"` // the new name, in a rename
 	ToBase64   string    `json:"to_base64,omitempty"`
 	Offset     int64     `json:"offset"`
 	Length     int64     `json:"length"`
-	Seconds    float64   `json:"seconds"`
-	Result     string    `json:"result"`
-	Source     string    `json:"source,omitempty"`
+	Seconds    float64   `json:"seconds"`          // that it took
+	Result     string    `json:"result"`           // "ok", or the name of the errno
+	Source     string    `json:"source,omitempty"` // where the bytes came from
 	Worker     string    `json:"worker,omitempty"`
 	PID        uint32    `json:"pid"`
 	UID        uint32    `json:"uid"`

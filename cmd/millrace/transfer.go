@@ -69,7 +69,7 @@ type changeResult struct {
 	Bytes       int64 `json:"bytes"`
 	Directories int64 `json:"directories"`
 	Skipped     int64 `json:"skipped"`
-	LeftOut     int64 `json:"left_out"`
+	LeftOut     int64 `json:"left_out"` // names that have no place in a tree of files
 	Failed      int64 `json:"failed"`
 }
 

@@ -14,9 +14,9 @@ var version string
 // buildInfo says what the binary was built from.
 type buildInfo struct {
 	Version  string `json:"version"`
-	Revision string `json:"revision,omitempty"`
-	Modified bool   `json:"modified,omitempty"`
-	Go       string `json:"go"`
+	Revision string `json:"revision,omitempty"` // the commit
+	Modified bool   `json:"modified,omitempty"` // the working tree had changes
+	Go       string `json:"go"`                 // the compiler's version
 }
 
 func build() buildInfo {

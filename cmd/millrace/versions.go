@@ -2,7 +2,6 @@ package main
 
 import (
 	"fmt"
-	"strings"
 
 	"millrace/client"
 	"millrace/gateway/health"
@@ -18,11 +17,9 @@ func upgradeRows(st *client.Status) [][]string {
 	}
 	switch {
 	case len(st.Features) > 0:
-		list := make([]string, 0, len(st.Features))
 		for _, f := range st.Features {
-			list = append(list, fmt.Sprintf("%s (which %s; used since version %s)", f.Name, f.Does, f.Version))
+			rows = append(rows, []string{"downgrade", fmt.Sprintf("not possible to versions that lack %s (which %s; used since version %s)", f.Name, f.Does, f.Version)})
 		}
-		rows = append(rows, []string{"downgrade", "not possible to versions that lack " + strings.Join(list, ", ")})
 	case mixed && len(st.Builds) > 0:
 		rows = append(rows, []string{"downgrade", "possible: no feature was used that the earlier version lacks"})
 	}

@@ -31,7 +31,7 @@ type Flush struct {
 	Flushed bool `json:"flushed"`
 	// Failed are refused, held or conflicts: the first 100.
 	Failed     []Pending `json:"failed"`
-	MoreFailed bool      `json:"more_failed"`
+	MoreFailed bool      `json:"more_failed"` // there are more than Failed names
 	// Waiting is what was pending when the wait was given up.
 	Waiting *client.FlushProgress `json:"waiting,omitempty"`
 }

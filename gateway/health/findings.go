@@ -20,8 +20,8 @@ const (
 
 // Finding is what one check found.
 type Finding struct {
-	State  string `json:"state"`
-	Check  string `json:"check"`
+	State  string `json:"state"` // "ok", "warning" or "problem"
+	Check  string `json:"check"` // what was examined
 	Detail string `json:"detail"`
 	Advice string `json:"advice"` // what to do; empty when all is well
 }

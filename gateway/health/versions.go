@@ -16,7 +16,7 @@ func (e *checker) checkVersions(st *client.Status) {
 	const check = "versions"
 	switch {
 	case len(st.Builds) == 1:
-		e.OK(check, "all members run %s", VersionText(st.Builds[0].Version, true))
+		e.OK(check, "all masters and workers run %s", VersionText(st.Builds[0].Version, true))
 	case len(st.Features) > 0:
 		e.Warn(check, BuildsText(st.Builds), "upgrade the others too; a downgrade is no longer possible: millrace status says why")
 	default:

@@ -51,13 +51,18 @@ func newMetrics(reg prometheus.Registerer, plain func() []string, uploads *uploa
 }
 
 // plainHosts names the hosts that would be refused if security were required.
-func plainHosts(hosts func() []string) prometheus.Collector {
-	desc := prometheus.NewDesc("millrace_gateway_plain_host", "1 for each host that was lately served without TLS though security is on.", []string{"host"}, nil)
-	return prometheus.CollectorFunc(func(out chan<- prometheus.Metric) {
-		for _, host := range hosts() {
-			out <- prometheus.MustNewConstMetric(desc, prometheus.GaugeValue, 1, host)
-		}
-	})
+type plainHosts func() []string
+
+func (plainHosts) desc() *prometheus.Desc {
+	return prometheus.NewDesc("millrace_gateway_plain_host", "1 for each host that was lately served without TLS though security is on.", []string{"host"}, nil)
+}
+
+func (p plainHosts) Describe(out chan<- *prometheus.Desc) { out <- p.desc() }
+
+func (p plainHosts) Collect(out chan<- prometheus.Metric) {
+	for _, host := range p() {
+		out <- prometheus.MustNewConstMetric(p.desc(), prometheus.GaugeValue, 1, host)
+	}
 }
 
 // count counts an answered request.

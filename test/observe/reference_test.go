@@ -41,7 +41,7 @@ func TestMetricsReference(t *testing.T) {
 	var p reference.Page
 	p.Text("# Metrics", "Each role serves them at [`/metrics`](../monitoring.md#metrics-and-alerts), beside Go's `go_*` and `process_*`. "+
 		"Names that end in `_total` are counters. Some have no series until their first event, and only the leader has those of "+
-		"native and write-back under-stores. No label names a file or a user.")
+		"native and write-back under-stores. No label names a file or a user. [Kubernetes](../kubernetes.md) adds two for its volumes.")
 	for _, role := range []string{"master", "worker", "mount", "gateway"} {
 		text, err := fetch(h.address(t, role, "http"), "/debug/metric-names")
 		must.OK(t, err)

@@ -139,6 +139,10 @@ func copyReason(reason string) (why, advice string) {
 		return "they were already open without passthrough", ""
 	case "empty":
 		return "they are empty", ""
+	case "following":
+		return "they are small native or write-back files, or are changed in place", ""
+	case "no_open":
+		return "the mount has the option no_open", ""
 	default:
 		return reason, ""
 	}
