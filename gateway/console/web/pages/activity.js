@@ -40,11 +40,13 @@ export function activityView(activity, cache, durable) {
   const hit = Math.max(served - total("ufs_bytes_for_reads"), 0);
   const remote = Math.min(Math.max(total("remote_bytes") - total("ufs_bytes_for_remote"), 0), hit);
   const sources = served
-    ? [
+    ? h(
+        "div.stack",
+        {},
         gauge("The reader's host", hit - remote, served),
         gauge("Other hosts", remote, served),
         gauge("Under-stores", served - hit, served),
-      ]
+      )
     : empty("workers", "No reads");
   const throughput =
     served + fetched > 0
