@@ -43,13 +43,14 @@ in-suite = MILLRACE_REPEAT='make $(1) SEED=$(TEST_SEED) RACE=$(RACE)' MILLRACE_S
 	RAPID_NOFAILFILE=true $(if $(filter stress,$(SUITE)),,RAPID_SEED=$(TEST_SEED)) \
 	MILLRACE_BINARY=$(CURDIR)/$(PROGRAM) MILLRACE_VERSITYGW=$(TOOLS)/versitygw $(if $(RACE),test/races.sh)
 
-.PHONY: test
-test: test-go $(if $(ALL_PACKAGES),test-scripts) ## the gate: every way in, with fixed seeds (PKG=./tier/... TEST_FLAGS='-run X' for some of Go's alone)
+# These run one test at a time, which mostly waits, so they run beside Go's.
+scripts := test-console test-python
 
-# Each of these runs one test at a time, which mostly waits.
-.PHONY: test-scripts
-test-scripts:
-	$(MAKE) --jobs 2 --keep-going --output-sync test-python test-console SEED=$(TEST_SEED)
+.PHONY: test test-go-unbuffered
+test: $(PROGRAM) $(TOOLS)/versitygw $(PYTHON_ENV) ## the gate: every way in, with fixed seeds (PKG=./tier/... TEST_FLAGS='-run X' for some of Go's alone)
+	$(MAKE) --jobs 2 --keep-going --output-sync test-go-unbuffered $(if $(ALL_PACKAGES),$(scripts)) SEED=$(TEST_SEED)
+test-go-unbuffered:
+	$(MAKE) --output-sync=none test-go
 
 .PHONY: test-full
 test-full: ## all tests at their full size, shuffled, with a fresh seed; the quick ones again under the race detector (SEED, PKG, TEST_FLAGS; RACE=1: all under it)
@@ -76,7 +77,7 @@ GO_PARTS := $(addprefix test-full-,cluster host clients upgrade packages)
 $(GO_PARTS): test-full-%:
 	$(MAKE) test-go SUITE=full PKG='$(part.$*)'
 test-full-scripts: ## one part of test-full; the others end in -cluster, -host, -clients, -upgrade, -packages and -races
-	$(MAKE) test-scripts SUITE=full
+	$(MAKE) --jobs 2 --keep-going --output-sync $(scripts) SUITE=full SEED=$(FULL_SEED)
 
 # The detector makes a cluster of processes five times slower. So of the tests that start the
 # program, the seed selects one in RACE_SHARE.

@@ -7,9 +7,9 @@ import (
 	"strings"
 	"testing"
 
-	"millrace/internal/must"
-
 	"github.com/google/go-cmp/cmp"
+
+	"millrace/internal/must"
 )
 
 func TestCommandLine(t *testing.T) {

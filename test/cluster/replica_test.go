@@ -26,9 +26,11 @@ func (c *Cluster) settled(t *testing.T, files map[string]int64) {
 	must.OK(t, err)
 	defer cl.Close()
 	for name := range files {
+		options := client.StatOptions{WithTicket: true}
 		must.OK(t, harness.Until(bounded(t), func() error {
-			e, err := cl.Stat(t.Context(), name, client.StatOptions{WithTicket: true})
+			e, err := cl.Stat(t.Context(), name, options)
 			if err == nil && e.Ticket.Unsettled {
+				options.Fresh = true // or the masters repeat their answer until it expires
 				err = fmt.Errorf("%s may still change", name)
 			}
 			return err

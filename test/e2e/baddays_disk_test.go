@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"millrace/internal/testenv"
+	"millrace/internal/testmode"
 )
 
 // mountFS mounts a file system on a directory of the test's own, and returns
@@ -99,6 +100,9 @@ func TestCacheDirectoryFull(t *testing.T) {
 		"ext4":  func(t *testing.T) string { t.Helper(); return loopFS(t, "32M") },
 	} {
 		t.Run(name, func(t *testing.T) {
+			if name == "tmpfs" {
+				testmode.Long(t)
+			}
 			t.Parallel()
 			s := newStore(t)
 			mixedObjects(t, s)

@@ -16,6 +16,7 @@ import (
 	"millrace/block"
 	"millrace/internal/must"
 	"millrace/internal/testenv"
+	"millrace/internal/testmode"
 	"millrace/test/disk"
 )
 
@@ -51,7 +52,8 @@ func (s *site) calls() costs {
 // each change is synced. What happens by time gets an allowance for each second.
 func (s *site) costsAtMost(what string, want costs, do func(name string) error) {
 	s.t.Helper()
-	const files, eachSecond = 200, 20
+	const eachSecond = 20
+	files := testmode.Size(50, 200)
 	began, before := time.Now(), s.calls()
 	stop, err := disk.CountSyncs(s.t.Context(), s.up.ServingPID(), s.t.TempDir())
 	s.ok(err)

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"millrace/internal/testenv"
+	"millrace/internal/testmode"
 	"millrace/test/disk"
 )
 
@@ -19,6 +20,9 @@ func TestMastersDiskFull(t *testing.T) {
 		size int64
 	}{"one master": {nil, 100 << 20}, "three": {[]string{"--num-masters=3"}, 300 << 20}} {
 		t.Run(name, func(t *testing.T) {
+			if name == "three" {
+				testmode.Long(t)
+			}
 			t.Parallel()
 			small, err := disk.NewSmall(filepath.Join(t.TempDir(), "disk"), c.size)
 			if err != nil {

@@ -15,8 +15,8 @@ func TestProgramsWrite(t *testing.T) {
 		"rsync": copiesTree("rsync", `rsync -a "$T/tree" .; echo more >> "$T/tree/a/long"; rm "$T/tree/empty"; rsync -a --delete "$T/tree" .`),
 		"tar":   copiesTree("tar", `tar c -C "$T" tree | tar x`),
 		"mv":    copiesTree("mv", `cp -a "$T/tree" first; mv first tree; test ! -e first`),
-		"git":   gitClones, "sqlite": sqliteWrites, "vim": vimSaves, "dd": ddWrites,
-		"logrotate": logrotateRotates, "torch": torchSaves, "pyarrow": pyarrowWrites,
+		"git":   long(gitClones), "sqlite": sqliteWrites, "vim": vimSaves, "dd": ddWrites,
+		"logrotate": logrotateRotates, "torch": long(torchSaves), "pyarrow": pyarrowWrites,
 	})
 }
 

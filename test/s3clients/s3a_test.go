@@ -72,6 +72,7 @@ func TestS3A(t *testing.T) {
 
 // TestS3AWrites has a client that signs its chunks, and that copies a new file into its place.
 func TestS3AWrites(t *testing.T) {
+	testmode.Long(t)
 	jars := s3aJars(t)
 	w, directory := newWritableWorld(t)
 	tree, data := t.TempDir(), strings.Repeat("0123456", 1<<20)

@@ -25,7 +25,7 @@ var (
 )
 
 func TestHistories(t *testing.T) {
-	simulate(t, testmode.Bulk(t, 30, 600), scale{workers: []int{2, 3, 3, 4, 4, 5, 7}})
+	simulate(t, testmode.Bulk(t, 12, 600), scale{workers: []int{2, 3, 3, 4, 4, 5, 7}})
 }
 
 func TestHundredWorkers(t *testing.T) {
