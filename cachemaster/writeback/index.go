@@ -29,6 +29,8 @@ const (
 type indexing struct {
 	wake    chan struct{}
 	savedNs atomic.Int64 // it has the changes up to this time, or refuses them; 0 before the tree was scanned
+	// failure says why the last save failed, if flushes wait for the next one.
+	failure atomic.Pointer[string]
 
 	// These are the scheduler's: the last round whose deletes have waited for it, and since when.
 	cut   uint64
@@ -107,11 +109,14 @@ func (v *volume) keepIndex(ctx context.Context) {
 		}
 		began := time.Now()
 		err := v.saveIndex(ctx)
-		if rest = max(indexRest*time.Since(began), time.Second); attrindex.IsLasting(err) {
+		rest = max(indexRest*time.Since(began), time.Second)
+		var failure *string
+		if attrindex.IsLasting(err) {
 			rest = retryRefused
 		} else if err != nil {
-			rest = probePause
+			rest, failure = probePause, new(reason(err))
 		}
+		v.indexing.failure.Store(failure)
 		if err != nil && !failing && ctx.Err() == nil {
 			v.Log.WarnContext(ctx, "other clusters will not see the newest links, modes and times; retrying", "path", string(v.Trees.Mount(v.id).Path), "error", err)
 		}

@@ -204,5 +204,8 @@ func (u *Uploader) Backlog(m fsm.Mount) *api.Backlog {
 	if b.GetKeys() > b.GetRefused() && b.GetCause() == "" {
 		b.Cause = v.lastCause()
 	}
+	if failure := v.indexing.failure.Load(); failure != nil && b.GetCause() == "" {
+		b.Cause = *failure
+	}
 	return b
 }

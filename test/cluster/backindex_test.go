@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"log/slog"
 	"maps"
+	"net/http"
 	"os"
 	"path/filepath"
 	"slices"
@@ -17,6 +18,7 @@ import (
 
 	"millrace/client"
 	"millrace/internal/must"
+	"millrace/internal/testenv"
 )
 
 const indexObject = ".millrace-manifest.index.jsonl.gz"
@@ -98,6 +100,24 @@ func TestOtherBindingsSeeLinksModesAndTimes(t *testing.T) {
 		if u.get(t, mode+"/current") != nil {
 			t.Errorf("%s: the link stays", mode)
 		}
+	}
+}
+
+// `up` gives up its last flush only if that has a cause, so one that waits for the index must have it.
+func TestFlushSaysWhyTheIndexIsNotSaved(t *testing.T) {
+	t.Parallel()
+	u := prepareNative(t, 1, 1, nil).overBucket(t, "1")
+	u.proxy.Inject(func(r *http.Request, _ string) testenv.Fault {
+		return testenv.Fault{Disconnect: r.Method == http.MethodPut && strings.HasSuffix(r.URL.Path, indexObject)}
+	})
+	must.OK(t, os.Symlink("elsewhere", in(u.mountOn(t, 0), "back/link")))
+	must.OK(t, u.cl.Flush(bounded(t), "/back", client.FlushOptions{Progress: func(left client.FlushProgress) {
+		if left.Cause != "" {
+			u.proxy.Inject(nil)
+		}
+	}}))
+	if u.get(t, indexObject) == nil {
+		t.Error("the flush ended without the index")
 	}
 }
 
