@@ -34,6 +34,11 @@ def wait(condition: Callable[[], Any], what: str, limit: float = START_LIMIT) ->
         time.sleep(0.02)
 
 
+def pace() -> None:
+    """Pause between two rounds of a reader or writer, so that what it outlasts gets a processor."""
+    time.sleep(0.01)
+
+
 class Program:
     """A program that runs until the tests stop it."""
 

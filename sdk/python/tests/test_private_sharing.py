@@ -25,7 +25,7 @@ from millrace import _address
 from millrace._caches import process
 from millrace._caches.client import opened
 from millrace._caches.directory import Directory, running_caches
-from programs import wait
+from programs import pace, wait
 
 
 @pytest.fixture(autouse=True)
@@ -168,12 +168,14 @@ def test_restarts_fail_no_reader_and_no_writer(uri) -> None:
         with fs.open("/f") as file:
             while not done.is_set():
                 assert fs.cat_file("/f") == file.pread(0, 3) == b"one" and len(fs.ls("/sub")) == 1
+                pace()
 
     def write(path: str) -> None:
         while not done.is_set():
             fs.pipe(path, data := os.urandom(5000))
             assert fs.cat_file(path) == data
             fs.rm_file(path)
+            pace()
 
     with ThreadPoolExecutor(4) as threads:
         work = [threads.submit(*w) for w in ((read,), (read,), (write, "/a"), (write, "/b"))]

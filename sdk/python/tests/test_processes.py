@@ -20,7 +20,7 @@ import pytest
 
 import millrace
 from conftest import Cluster, Gateway
-from programs import S3, up, wait
+from programs import S3, pace, up, wait
 
 N = 60
 
@@ -186,6 +186,7 @@ def test_a_replaced_file_is_never_mixed(client: millrace.Client, cluster: Cluste
                 whole += 1
         except millrace.StaleFileError:
             pass
+        pace()
     writer.join()
     assert whole
 
@@ -280,6 +281,7 @@ def test_a_worker_is_killed_under_readers(folder: Path, s3: S3) -> None:
                 os.kill(int(killed), signal.SIGKILL)
                 while lock.read_text() in ("", killed):  # until it is started again
                     client.read_many(list(files))
+                    pace()
             for _ in range(20):  # while both come back
                 assert client.read_many(list(files)) == list(files.values())
         assert all(r.result() > 0 for r in readers)
@@ -293,4 +295,5 @@ def read_until(client: millrace.Client, files: dict[str, bytes], stop: threading
         name = random.choice(list(files))
         assert client.read(name) == files[name]
         times += 1
+        pace()
     return times

@@ -27,6 +27,7 @@ def test_each_file_once_an_epoch(client: millrace.Client, context: str | None) -
         batch_size=None,
         num_workers=2 if context else 0,
         multiprocessing_context=context,
+        persistent_workers=context == "spawn",  # each one imports torch
     )
     epochs = [[n for batch in loader for n in batch] for _ in range(2)]
     assert sorted(epochs[0]) == sorted(epochs[1]) == list(range(FILES))
