@@ -38,6 +38,9 @@ define no-python
 	@case ",$$MILLRACE_REQUIRE," in *,all,* | *,python,*) exit 1 ;; esac
 endef
 
+# The libraries are installed without bytecode, so that only what is imported is compiled: once.
+unexport PYTHONDONTWRITEBYTECODE
+
 # What ruff checks, from sdk/python.
 PYTHON_SOURCES := . ../../bench/python ../../bench/work/training.py ../../test/chaos ../../test/python ../../test/hadoop ../../test/e2e
 
@@ -57,7 +60,8 @@ define no-torch
 endef
 
 # The console is checked by tools that need Node.js 20, and tested in Chromium.
-export CHROMIUM ?= chromium
+# Its headless shell takes a third less processor time than the whole browser.
+export CHROMIUM ?= $(if $(shell command -v chromium-headless-shell),chromium-headless-shell,chromium)
 CONSOLE := gateway/console
 HAVE_NODE := $(shell command -v npm >/dev/null && node -p 'parseInt(process.versions.node) >= 20 ? "yes" : ""')
 HAVE_BROWSER := $(and $(HAVE_NODE),$(shell command -v $(CHROMIUM)))

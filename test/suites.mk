@@ -6,12 +6,17 @@ SUITE ?= gate
 TEST_FLAGS ?=
 TEST_TIMEOUT ?= $(if $(filter gate,$(SUITE)),20m,2h)
 
-# Tests often wait, so one more than there are processors runs at a time.
-TEST_JOBS := $(shell echo $$(($$(nproc) + 1)))
+# How many packages run at a time, and how many tests of each. Tests often wait, and the long
+# ones mostly do.
+TEST_JOBS := $(shell echo $$((2 * $$(nproc))))
+TEST_PARALLEL = $(shell echo $$(($(TEST_JOBS) * $(if $(and $(filter full,$(SUITE)),$(if $(RACE),,plain)),2,1))))
 
 # Each package gets a mount namespace. Otherwise a test that makes one would keep the
 # mounts of other packages alive in it.
 TEST_EXEC = $(shell unshare --mount true 2>/dev/null && echo "-exec 'unshare --mount'")
+
+# Test binaries that are up to date are not linked again.
+TEST_LINK := -toolexec $(CURDIR)/test/link.sh
 
 # What `make stress` compares the working tree with, and how often it repeats.
 BASE ?= $(shell git merge-base HEAD '@{upstream}' 2>/dev/null || echo HEAD)
@@ -48,7 +53,7 @@ scripts := test-console test-python
 
 .PHONY: test test-go-unbuffered
 test: $(PROGRAM) $(TOOLS)/versitygw $(PYTHON_ENV) ## the gate: every way in, with fixed seeds (PKG=./tier/... TEST_FLAGS='-run X' for some of Go's alone)
-	$(MAKE) --jobs 2 --keep-going --output-sync test-go-unbuffered $(if $(ALL_PACKAGES),$(scripts)) SEED=$(TEST_SEED)
+	$(MAKE) --jobs 3 --keep-going --output-sync test-go-unbuffered $(if $(ALL_PACKAGES),$(scripts)) SEED=$(TEST_SEED)
 test-go-unbuffered:
 	$(MAKE) --output-sync=none test-go
 
@@ -120,7 +125,7 @@ bin/race/millrace:
 test-go: $(PROGRAM) bin/millrace $(TOOLS)/versitygw $(PYTHON_ENV)
 	$(GO) build -o bin/testsum ./internal/testsum
 	$(if $(RACE),CGO_ENABLED=1) MILLRACE_PYTHON=$(if $(HAVE_PYTHON),$(TOOLS)/python/bin/python) $(call in-suite,$($(SUITE).target)) \
-		bin/testsum -plain $(CURDIR)/bin/millrace $($(SUITE).go) $(if $(RACE),-race) -vet=off $(TEST_EXEC) -p $(TEST_JOBS) -parallel $(TEST_JOBS) -timeout $(TEST_TIMEOUT) $(TEST_FLAGS)
+		bin/testsum -plain $(CURDIR)/bin/millrace $($(SUITE).go) $(if $(RACE),-race) -vet=off $(TEST_LINK) $(TEST_EXEC) -p $(TEST_JOBS) -parallel $(TEST_PARALLEL) -timeout $(TEST_TIMEOUT) $(TEST_FLAGS)
 
 # $(call pytest,INTERPRETER,ARGUMENTS). Status 5 says that PYTEST_FLAGS selects nothing there.
 pytest = PYTHONPATH=$(CURDIR)/bin/python:$(CURDIR)/sdk/python/tests $(call in-suite,test-python SUITE=$(SUITE)) \
