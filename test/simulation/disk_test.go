@@ -69,6 +69,13 @@ func (d disk) OpenFile(name string, flag int, perm fs.FileMode) (f vfs.File, _ e
 	return file{f, d}, err
 }
 
+// ReadDir waits while the whole cluster is paused. A worker would else measure its disk all through skipWeek.
+func (d disk) ReadDir(name string) ([]fs.DirEntry, error) {
+	w := d.run.w
+	_ = w.await(d.run.life, func() bool { return !w.term.paused })
+	return d.MemFS.ReadDir(name)
+}
+
 func (d disk) MkdirAll(name string, perm fs.FileMode) error {
 	return d.try(d.ailments().writes, func() error { return d.MemFS.MkdirAll(name, perm) })
 }

@@ -68,6 +68,7 @@ func (m *term) leads() (yes bool) {
 }
 
 func (m *term) trees(read func(*tree.Tx) error) (err error) {
+	_ = m.w.awake(m.process)
 	m.w.raft.with(func(t *tree.Tx) {
 		if m.stale != nil {
 			t = m.stale.Begin(m.w.raft.empty)
