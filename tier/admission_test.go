@@ -49,6 +49,7 @@ func (h readingHost) read(files ...File) (written int) {
 }
 
 func TestEquallyPopularFilesAreNotRewritten(t *testing.T) {
+	t.Parallel()
 	const epochs = 20
 	for _, times := range []int{2, 3, 12} {
 		files, rnd := optionalFiles("set", times*hostCopies, 4096), newRand(1)
@@ -78,6 +79,7 @@ func TestEquallyPopularFilesAreNotRewritten(t *testing.T) {
 }
 
 func TestNewDataSetMovesIn(t *testing.T) {
+	t.Parallel()
 	for name, c := range map[string]struct {
 		files int
 		pause time.Duration

@@ -63,6 +63,7 @@ func boundaries(t *testing.T, segment string) []int64 {
 // frame, and opens what is left: what is present has the right bytes, the
 // ledger is right, and everything can be filled again.
 func TestCrashAtEveryRecord(t *testing.T) {
+	t.Parallel()
 	dir, segment, files := crashStore(t)
 	rel, err := filepath.Rel(dir, segment)
 	if err != nil {

@@ -15,6 +15,7 @@ import (
 )
 
 func TestCapacityIsNeverPassed(t *testing.T) {
+	t.Parallel()
 	for _, capacity := range []int64{4 * mib, 12 * mib} {
 		s := openStore(t, t.TempDir(), capacity, withFS(quick()))
 		rnd := newRand(1)
@@ -44,6 +45,7 @@ func TestCapacityIsNeverPassed(t *testing.T) {
 // TestFileLargerThanDirectory reads a file of four times the capacity from
 // end to end, block by block evicted, twice.
 func TestFileLargerThanDirectory(t *testing.T) {
+	t.Parallel()
 	const capacity = 24 * mib
 	s := openStore(t, t.TempDir(), capacity, withFS(quick()))
 	f := testFileBlocks("huge", "1", 4*capacity+12345, 4*mib)
@@ -58,9 +60,7 @@ func TestFileLargerThanDirectory(t *testing.T) {
 			if err := fillMissing(h, f); err != nil {
 				t.Fatal(err)
 			}
-			got, want := make([]byte, e.Length), make([]byte, e.Length)
-			content(f, want, off)
-			if _, err := h.ReadAt(got, off); err != nil || !bytes.Equal(got, want) {
+			if err := compare(h, f, e); err != nil {
 				t.Fatalf("read at %d: %v", off, err)
 			}
 			h.Release()
@@ -316,6 +316,7 @@ func TestSmallDirectoryShrinks(t *testing.T) {
 // TestConcurrent lets readers fill, read and drop at once in a directory that
 // holds a fifth of what they want.
 func TestConcurrent(t *testing.T) {
+	t.Parallel()
 	s := openStore(t, t.TempDir(), 8*mib, withFS(quick()), func(_ *Options, c *Config) { c.OpenFiles = 4 })
 	var files []File
 	for i := range 24 {
@@ -375,13 +376,5 @@ func readThrough(s *Store, f File, e block.Extent) error {
 		}
 		return err
 	}
-	got, want := make([]byte, e.Length), make([]byte, e.Length)
-	content(f, want, e.Offset)
-	if _, err := h.ReadAt(got, e.Offset); err != nil {
-		return err
-	}
-	if !bytes.Equal(got, want) {
-		return errors.New("wrong bytes")
-	}
-	return nil
+	return compare(h, f, e)
 }

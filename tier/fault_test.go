@@ -147,6 +147,7 @@ func TestEvictionFaults(t *testing.T) {
 // TestRandomFaults fails operations at random; whatever is read is right, and
 // after a restart the ledger is.
 func TestRandomFaults(t *testing.T) {
+	t.Parallel()
 	for seed := range uint64(6) {
 		rnd := newRand(seed)
 		dir := t.TempDir()

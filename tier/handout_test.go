@@ -1,7 +1,6 @@
 package tier
 
 import (
-	"bytes"
 	"errors"
 	"os"
 	"syscall"
@@ -42,11 +41,7 @@ func mustHandOut(t testing.TB, s *Store, f File) *os.File {
 // sameBytes checks that fd still has all bytes of f.
 func sameBytes(t testing.TB, fd *os.File, f File) {
 	t.Helper()
-	want, got := make([]byte, f.Length), make([]byte, f.Length)
-	content(f, want, 0)
-	if _, err := fd.ReadAt(got, 0); err != nil || !bytes.Equal(got, want) {
-		t.Fatalf("the bytes under a descriptor are wrong: %v", err)
-	}
+	sameRange(t, fd, f, f.Geometry().Whole())
 }
 
 func openStoreWithLeases(t *testing.T, capacity int64, opts ...opener) *Store {

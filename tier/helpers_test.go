@@ -4,11 +4,13 @@ import (
 	"bytes"
 	"encoding/binary"
 	"errors"
+	"io"
 	"io/fs"
 	"log/slog"
 	"math/rand/v2"
 	"os"
 	"path/filepath"
+	"slices"
 	"sync"
 	"syscall"
 	"testing"
@@ -78,35 +80,53 @@ func testFileBlocks(path, tag string, length, blockSize int64) File {
 	}
 }
 
-// noise is what all files are made of: random bytes of a prime length, so
-// that no two pages are alike.
-//
+// noisePeriod is prime, so that no two pages are alike.
+const noisePeriod = 1_048_573
 
+// noise is what all files are made of: random bytes, and their first page once more.
 var noise = sync.OnceValue(func() []byte {
-	b := make([]byte, 1_048_573)
-	rnd := newRand(0)
-	for i := range b {
-		b[i] = byte(rnd.Uint32())
-	}
-	return b
+	b := make([]byte, noisePeriod)
+	_, _ = rand.NewChaCha8([32]byte{}).Read(b) // never fails
+	return append(b, b[:block.PageSize]...)
 })
+
+// noiseAt returns up to a page of the n bytes of f at off. They must not be changed.
+func noiseAt(f File, off, n int64) []byte {
+	at := int64((binary.LittleEndian.Uint64(f.ID[8:])%noisePeriod + uint64(off)) % noisePeriod)
+	return slices.Clip(noise()[at:][:min(n, block.PageSize)])
+}
 
 // content fills b with the bytes of f at off.
 func content(f File, b []byte, off int64) {
-	table := noise()
-	n := uint64(len(table))
-	at := (binary.LittleEndian.Uint64(f.ID[8:])%n + uint64(off)%n) % n
-	for len(b) > 0 {
-		c := copy(b, table[at:])
-		b, at = b[c:], 0
+	for done := 0; done < len(b); {
+		done += copy(b[done:], noiseAt(f, off+int64(done), block.PageSize))
 	}
 }
 
+// pageBytes returns a page of f, which must not be changed.
 func pageBytes(f File, page int64) []byte {
 	e := f.Geometry().Page(page)
-	b := make([]byte, e.Length)
-	content(f, b, e.Offset)
-	return b
+	return noiseAt(f, e.Offset, e.Length)
+}
+
+var errWrongBytes = errors.New("wrong bytes were served")
+
+// compare reads e of f, with one call unless it is more than 2 MiB, and checks every byte.
+func compare(from io.ReaderAt, f File, e block.Extent) error {
+	buffer := make([]byte, min(e.Length, 2*mib))
+	for off := e.Offset; off < e.End(); clear(buffer) {
+		got := buffer[:min(int64(len(buffer)), e.End()-off)]
+		if _, err := from.ReadAt(got, off); err != nil {
+			return err
+		}
+		for piece := range slices.Chunk(got, int(block.PageSize)) {
+			if !bytes.Equal(piece, noiseAt(f, off, int64(len(piece)))) {
+				return errs.E(errs.Internal, "compare", f.Path, errWrongBytes)
+			}
+			off += int64(len(piece))
+		}
+	}
+	return nil
 }
 
 // fillRange makes the pages that e touches present, through a handle of its
@@ -160,13 +180,8 @@ func readPages(s *Store, f File) (int, error) {
 		if !h.Has(page) {
 			continue
 		}
-		e := g.Page(page)
-		b := make([]byte, e.Length)
-		if _, err := h.ReadAt(b, e.Offset); err != nil {
+		if err := compare(h, f, g.Page(page)); err != nil {
 			return n, err
-		}
-		if !bytes.Equal(b, pageBytes(f, page)) {
-			return n, errs.E(errs.Internal, "compare", f.Path, errors.New("wrong bytes were served"))
 		}
 		n++
 	}

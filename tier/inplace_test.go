@@ -1,7 +1,6 @@
 package tier
 
 import (
-	"bytes"
 	"errors"
 	"os"
 	"path/filepath"
@@ -50,9 +49,7 @@ func liesIn(t testing.TB, s *Store, f File, mark uint64, e block.Extent) (now, e
 // sameRange checks that fd has the bytes e of f.
 func sameRange(t testing.TB, fd *os.File, f File, e block.Extent) {
 	t.Helper()
-	want, got := make([]byte, e.Length), make([]byte, e.Length)
-	content(f, want, e.Offset)
-	if _, err := fd.ReadAt(got, e.Offset); err != nil || !bytes.Equal(got, want) {
+	if err := compare(fd, f, e); err != nil {
 		t.Fatalf("the bytes of %v under a descriptor are wrong: %v", e, err)
 	}
 }

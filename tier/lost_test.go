@@ -173,12 +173,11 @@ func (r *reader) check() (had bool) {
 // holds reports whether whoever has the file open from before reads what is right.
 func (r *reader) holds() bool {
 	r.t.Helper()
-	got := make([]byte, r.f.Length)
-	_, err := r.open.ReadAt(got, 0)
-	if err != nil && !errors.Is(err, unix.EIO) { // which some kernels give for what they lost, in place of zeros
+	err := compare(r.open, r.f, r.f.Geometry().Whole())
+	if err != nil && !errors.Is(err, errWrongBytes) && !errors.Is(err, unix.EIO) { // which some kernels give for what they lost, in place of zeros
 		r.t.Fatal(err)
 	}
-	return err == nil && bytes.Equal(got, r.want)
+	return err == nil
 }
 
 // lockInMemory keeps the kernel from reclaiming the only copy of a file's pages. Each is unlocked

@@ -7,6 +7,7 @@ import (
 	"io"
 	"os"
 	"os/exec"
+	"runtime"
 	"syscall"
 	"testing"
 
@@ -31,6 +32,8 @@ func TestMain(m *testing.M) {
 	}
 	flag.Parse()
 	checksByDefault()
+	// The live heap is small. Without this, a few buffers start the collector, and their memory goes back to the kernel.
+	defer runtime.KeepAlive(make([]byte, 32<<20))
 	goleak.VerifyTestMain(m)
 }
 
@@ -90,7 +93,8 @@ type holder struct {
 }
 
 // startHolder starts a process that has a backing file open or mapped. It
-// ends when the test does, at the latest.
+// ends when the test does, at the latest. The test must not be parallel: until
+// its exec, a child has the files of all tests open, which denies them leases.
 func startHolder(t *testing.T, how string, length int64, name string) *holder {
 	t.Helper()
 	h := &holder{t: t, cmd: exec.CommandContext(t.Context(), os.Args[0])}

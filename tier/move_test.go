@@ -663,6 +663,7 @@ func TestMovers(t *testing.T) {
 
 // TestMovesAtOnce lets readers, fills, drops and moves in all directions meet.
 func TestMovesAtOnce(t *testing.T) {
+	t.Parallel()
 	root := t.TempDir()
 	specs := []spec{{"mem", Memory, 5 * mib}, {"ssd", SSD, 8 * mib}, {"hdd", HDD, 10 * mib}}
 	s := openTiers(t, root, specs, func(o *Options, c *Config) {
@@ -697,11 +698,7 @@ func TestMovesAtOnce(t *testing.T) {
 				}
 				err = fillMissing(h, f)
 				if err == nil {
-					got, want := make([]byte, e.Length), make([]byte, e.Length)
-					content(f, want, e.Offset)
-					if _, err = h.ReadAt(got, e.Offset); err == nil && !bytes.Equal(got, want) {
-						err = errors.New("wrong bytes")
-					}
+					err = compare(h, f, e)
 				}
 				h.Release()
 				if err != nil && !errors.Is(err, errs.NoSpace) {

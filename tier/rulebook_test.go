@@ -248,6 +248,7 @@ func randomUse(t *testing.T, s *Store, rnd *rand.Rand) File {
 // pinned stays, no quota is passed, nothing is kept that is not admitted, and a restart
 // finds the same files.
 func TestRulesModel(t *testing.T) {
+	t.Parallel()
 	specs := []spec{{"mem", Memory, 4 * mib}, {"ssd", SSD, 6 * mib}}
 	for seed := range uint64(4) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {

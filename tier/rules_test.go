@@ -198,6 +198,7 @@ func TestHeldFiles(t *testing.T) {
 // reads late, gets the bytes of the file. A part of which folios may be cut is
 // sent by copy for that reason.
 func TestSendInFlight(t *testing.T) {
+	t.Parallel()
 	for name, giveUp := range map[string]func(t *testing.T, s *Store, sh shape){
 		"evicted": func(t *testing.T, s *Store, sh shape) {
 			t.Helper()

@@ -35,7 +35,7 @@ func (o *origin) refetch(_ context.Context, f File, page int64) ([]byte, error) 
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	o.asked++
-	b := pageBytes(f, page)
+	b := bytes.Clone(pageBytes(f, page))
 	if o.other {
 		b[len(b)/2] ^= 1
 	}
@@ -277,6 +277,7 @@ func run(t *testing.T, s *Store) {
 // TestScrubPace: one pass takes the time that was asked for, within the rate,
 // and a page is due each minute.
 func TestScrubPace(t *testing.T) {
+	t.Parallel()
 	for name, tc := range map[string]struct {
 		interval time.Duration
 		rate     int64
@@ -324,6 +325,7 @@ func TestScrubIsNoHit(t *testing.T) {
 
 // TestScrubBesideAll scrubs while files come, go and are read.
 func TestScrubBesideAll(t *testing.T) {
+	t.Parallel()
 	var from origin
 	s := openStore(t, t.TempDir(), 6*mib, withFS(quick()), func(o *Options, _ *Config) { o.Refetch = from.refetch })
 	var files []File

@@ -21,6 +21,7 @@ const (
 )
 
 func TestFillAndRead(t *testing.T) {
+	t.Parallel()
 	for _, length := range []int64{1, 100_000, page, page + 1, 3*page - 7, 5 * mib, wholeLimit + 3*page + 5} {
 		s := openStore(t, t.TempDir(), 128*mib)
 		f := testFile("a/b", "v1", length)
@@ -59,8 +60,7 @@ func TestFillAndRead(t *testing.T) {
 		if !ok {
 			t.Fatalf("section of %d bytes: %v", length, ok)
 		}
-		b := make([]byte, length)
-		if _, err := file.ReadAt(b, base); err != nil || !bytes.Equal(b, want) {
+		if err := compare(io.NewSectionReader(file, base, length), f, g.Whole()); err != nil {
 			t.Fatalf("wrong bytes in the section: %v", err)
 		}
 		h.Release()
@@ -118,6 +118,7 @@ func TestAcquireCreatesNothing(t *testing.T) {
 }
 
 func TestReopenKeepsPages(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	files := []File{testFile("a", "1", 1000), testFile("b/c", "2", 3*page+1), testFile("big", "3", 70*mib)}
 	for _, kill := range []bool{false, true} {
