@@ -80,6 +80,7 @@ func TestNoProxy(t *testing.T) {
 // TestReturnIsNoticed: one that was away is tried again and again, without
 // pauses in which calls fail with what was found long before.
 func TestReturnIsNoticed(t *testing.T) {
+	t.Parallel()
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)

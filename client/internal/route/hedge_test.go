@@ -130,6 +130,7 @@ func stuckCluster(t *testing.T) (s *stuck, other *workertest.Worker, cl *Router,
 }
 
 func TestNoHedgeBeforeTheThreshold(t *testing.T) {
+	t.Parallel()
 	_, _, cl, ticket := stuckCluster(t)
 	cl.cfg.HedgeThreshold = 2 * defaultHedgeDelay
 	f, began := open(t, cl, "/x"), time.Now()
@@ -142,6 +143,7 @@ func TestNoHedgeBeforeTheThreshold(t *testing.T) {
 // TestSlowReadsAreHedged: the next owner has the bytes, the slow one is told
 // to stop, and after a few times is not asked first any more.
 func TestSlowReadsAreHedged(t *testing.T) {
+	t.Parallel()
 	s, other, cl, ticket := stuckCluster(t)
 	f := open(t, cl, "/x")
 	want := workertest.BytesOf(ticket)
@@ -166,6 +168,7 @@ func TestSlowReadsAreHedged(t *testing.T) {
 // TestHedgesNeedABudget: without one a slow read waits for its worker, unless
 // its circuit breaker is open.
 func TestHedgesNeedABudget(t *testing.T) {
+	t.Parallel()
 	s, other, cl, ticket := stuckCluster(t)
 	f := open(t, cl, "/x")
 	cl.hedges.share = 0
@@ -202,6 +205,7 @@ func TestHedgesNeedABudget(t *testing.T) {
 
 // TestStuckReadsNeedNone: who has waited for long is helped, whatever the budget.
 func TestStuckReadsNeedNone(t *testing.T) {
+	t.Parallel()
 	_, other, cl, ticket := stuckCluster(t)
 	f := open(t, cl, "/x")
 	cl.hedges.share = 0
@@ -254,6 +258,7 @@ func TestHedgeThatFails(t *testing.T) {
 // TestSecondIsSlowToo: the third worker is asked, and both slow ones are told to
 // stop.
 func TestSecondIsSlowToo(t *testing.T) {
+	t.Parallel()
 	c := newCluster(t, 4)
 	ticket := c.master.addFile("/x", "1", 1<<20, 1<<20, time.Time{})
 	s := &stuck{release: make(chan struct{})}
@@ -286,6 +291,7 @@ func TestSecondIsSlowToo(t *testing.T) {
 // TestSilentWorkersAreLeft: whom nothing is heard of any more does not hold a
 // read, whatever the budget and however many workers are tried for a block.
 func TestSilentWorkersAreLeft(t *testing.T) {
+	t.Parallel()
 	c := newCluster(t, 5)
 	ticket := c.master.addFile("/x", "1", 1<<20, 1<<20, time.Time{})
 	const silent = 3
@@ -352,6 +358,7 @@ func firstOnly(t *testing.T, to string) string {
 // TestOthersAreAskedAnew: when all but a silent worker have failed, the read
 // does not stay with that one.
 func TestOthersAreAskedAnew(t *testing.T) {
+	t.Parallel()
 	c := newCluster(t, 3)
 	ticket := c.master.addFile("/x", "1", 1<<20, 1<<20, time.Time{})
 	i := c.owner(ticket, 0, 0)
