@@ -15,6 +15,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"millrace/internal/must"
 	"millrace/internal/testenv"
 	"millrace/internal/testmode"
 )
@@ -231,17 +232,31 @@ func TestReplacedBehindTheMount(t *testing.T) {
 	}
 }
 
+// stallReads has all reads wait for c.Stall, and returns a function that reports whether one does.
+// It opens the file once before, since a first open would wait too, for openfile.HeadTimeout.
+func stallReads(t *testing.T, c *fakeClient, name string) (stalled func() bool) {
+	t.Helper()
+	f, err := os.Open(name)
+	must.OK(t, err)
+	must.OK(t, f.Close())
+	c.Mu.Lock()
+	defer c.Mu.Unlock()
+	c.Stall = make(chan struct{})
+	before := c.Reads.Load()
+	return func() bool { return c.Reads.Load() > before }
+}
+
 // TestKilledReaderIsInterrupted kills a program that waits for bytes.
 func TestKilledReaderIsInterrupted(t *testing.T) {
 	c := newFake(time.Hour)
 	c.Put("/x", 5, "v1")
-	c.Stall = make(chan struct{})
 	m := start(t, c, "")
+	stalled := stallReads(t, c, m.dir+"/x")
 	cat := exec.CommandContext(t.Context(), "cat", filepath.Join(m.dir, "x"))
 	if err := cat.Start(); err != nil {
 		t.Skip("SKIPPED, NOT TESTED: no cat: ", err)
 	}
-	m.await(t, "its open", func() bool { return c.Opens.Load() > 0 })
+	m.await(t, "its read", stalled)
 	if err := cat.Process.Kill(); err != nil {
 		t.Fatal(err)
 	}

@@ -508,17 +508,13 @@ func TestUnmountCutsOffWhoeverHoldsOn(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer f.Close()
-	c.Mu.Lock()
-	c.Stall = make(chan struct{}) // never ends
-	c.Mu.Unlock()
+	stalled := stallReads(t, c, m.dir+"/slow") // for good
 	hung := make(chan error, 1)
 	go func() {
 		_, err := os.ReadFile(filepath.Join(m.dir, "slow"))
 		hung <- err
 	}()
-	for c.Opens.Load() < 2 {
-		time.Sleep(time.Millisecond)
-	}
+	m.await(t, "its read", stalled)
 	m.stop()
 	if err := m.wait(t); err != nil || isMounted(t, m.dir) {
 		t.Error(err)

@@ -331,7 +331,9 @@ func TestEveryWriteIsRefused(t *testing.T) {
 
 // TestInterrupt checks that a read goes on when its process got a signal, and
 // ends when the process is killed.
-func TestInterrupt(t *testing.T) {
+func TestInterrupt(t *testing.T) { synctest.Test(t, interrupt) }
+
+func interrupt(t *testing.T) {
 	c := fusetest.NewClient(time.Hour)
 	c.Put("/x", 5, "v1")
 	c.Stall = make(chan struct{})
