@@ -188,6 +188,7 @@ func TestEveryOpHasARule(t *testing.T) {
 
 // TestEveryOpByEveryRole opens its handles under a wider pass, which is then replaced.
 func TestEveryOpByEveryRole(t *testing.T) {
+	t.Parallel()
 	const out, all = "is not let in", "ab" // else the directories that it reads
 	for i, mode := range []string{security.Permissive, security.Required} {
 		r := newSecureRig(t, mode, fmt.Sprintf("%d=b", os.Geteuid()))

@@ -71,6 +71,7 @@ func TestDeclinedHints(t *testing.T) {
 }
 
 func TestHintsWaitForTheBacklog(t *testing.T) {
+	t.Parallel()
 	r := newRig(t, rigOptions{})
 	_, release := r.store.hold(t, everything)
 	var all []*block.Ticket
@@ -89,6 +90,7 @@ func TestHintsWaitForTheBacklog(t *testing.T) {
 }
 
 func TestHintedReplicasTakeFreeSpaceOnly(t *testing.T) {
+	t.Parallel()
 	p := newPair(t)
 	p.place(p.other)
 	o := soon(4 * mib)

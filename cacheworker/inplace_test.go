@@ -236,6 +236,7 @@ func TestReadInPlaceFails(t *testing.T) {
 // with backing files open for a while: whatever is evicted, dropped or finds no
 // space, every byte is the right one.
 func TestReadInPlaceUnderPressure(t *testing.T) {
+	t.Parallel()
 	r := newRig(t, rigOptions{capacity: 48 * size.MiB, cfg: func(c *Config) { c.ReadaheadMax = mib }})
 	var tickets []*block.Ticket
 	for i := range 16 {

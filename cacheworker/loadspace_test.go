@@ -24,6 +24,7 @@ func openTask(t *testing.T, job string, open []string, tickets ...*block.Ticket)
 // what was read before gives way, what jobs loaded stays, and of the rest
 // nothing is asked for.
 func TestLoadMoreThanFits(t *testing.T) {
+	t.Parallel()
 	const capacity = 16 * mib
 	r := newRig(t, rigOptions{capacity: capacity})
 	c := r.client()

@@ -71,6 +71,7 @@ func (p *pair) had(served, missing, failed int64) {
 
 // TestPeerHasIt reads what another worker has: the under-store is not asked.
 func TestPeerHasIt(t *testing.T) {
+	t.Parallel()
 	for _, length := range []int64{1, block.PageSize, 3*mib + 777, 12 * mib} {
 		t.Run(fmt.Sprint(length), func(t *testing.T) {
 			p := newPair(t)

@@ -94,6 +94,7 @@ func (s *swarm) busiest(copies int) (most float64) {
 }
 
 func TestEveryHolderServes(t *testing.T) {
+	t.Parallel()
 	s := newSwarm(t, testmode.Bulk(t, 8, 100), nil)
 	s.readAll(s.others...)
 	if most := s.busiest(len(s.others)); most > 2 {
@@ -113,6 +114,7 @@ func TestHoldersServeWhatIsNotWrittenYet(t *testing.T) {
 }
 
 func TestFailedSourcesSendReadersToTheOwner(t *testing.T) {
+	t.Parallel()
 	for name, fail := range map[string]func(*swarm, *rig){
 		"stopped": func(_ *swarm, r *rig) { r.stop() },
 		"evicted": func(s *swarm, r *rig) {
@@ -167,6 +169,7 @@ func TestReferredReadsWaitButFetchNothing(t *testing.T) {
 }
 
 func TestOwnerWithoutReferralsServesAll(t *testing.T) {
+	t.Parallel()
 	s := newSwarm(t, 4, nil)
 	l, older := listen(t, "tcp", "127.0.0.1:0"), struct{ blockio.Handler }{s.owner.w}
 	server := blockio.NewServer(blockio.DefaultServerConfig(), blockio.Identity{WorkerID: s.owner.w.ID()}, older, slog.New(slog.DiscardHandler), nil)

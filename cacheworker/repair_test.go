@@ -200,6 +200,7 @@ func (r *rig) tryRead(tk *block.Ticket) error {
 // TestReadsOverADyingDisk: every operation of the disk fails from some moment
 // on. Reads go on, from what is kept and then from the under-store alone.
 func TestReadsOverADyingDisk(t *testing.T) {
+	t.Parallel()
 	disk := vfs.Faulty(vfs.OS())
 	r := newRig(t, rigOptions{disk: disk})
 	ctx, cancel := context.WithCancel(t.Context())

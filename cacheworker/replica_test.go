@@ -55,6 +55,7 @@ func (p *pair) readWith(r *rig, tk *block.Ticket, b []byte, o blockio.ReadOption
 // TestReplicaComesFromOwner: the owner asks the under-store, once, and both
 // keep the file; what is there is read again without anybody else.
 func TestReplicaComesFromOwner(t *testing.T) {
+	t.Parallel()
 	for _, length := range []int64{1, block.PageSize, 3*mib + 777, 12 * mib} {
 		t.Run(fmt.Sprint(length), func(t *testing.T) {
 			p := newPair(t)
@@ -141,6 +142,7 @@ func TestReadThroughIsOneHop(t *testing.T) {
 
 // TestReplicaThatIsNotKept goes through the owner, too.
 func TestReplicaThatIsNotKept(t *testing.T) {
+	t.Parallel()
 	p := newPairWith(t, time.Minute)
 	p.place(p.other)
 	tk := p.put("f", p.tier.Status()[0].Capacity*3/4) // more than the share
@@ -218,6 +220,7 @@ func (f stalledFile) WriteAt(p []byte, off int64) (int, error) {
 }
 
 func TestReadersDoNotWaitForTheDisk(t *testing.T) {
+	t.Parallel()
 	disk := stalledDisk{vfs.OS(), make(chan struct{})}
 	p := newPairOf(t, time.Minute, rigOptions{disk: disk})
 	resume := sync.OnceFunc(func() { close(disk.resume) })
@@ -249,6 +252,7 @@ func TestOwnerFetchesAllChunksAtOnce(t *testing.T) {
 }
 
 func TestFailingDiskDeclinesReplicas(t *testing.T) {
+	t.Parallel()
 	disk := vfs.Faulty(vfs.OS())
 	p := newPairOf(t, time.Minute, rigOptions{disk: disk})
 	p.place(p.other)

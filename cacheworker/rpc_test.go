@@ -429,6 +429,7 @@ func TestNoSpaceSaysWhereAndWhatToDo(t *testing.T) {
 // again at the same addresses. Like a client, the reader dials again and
 // repeats a read that failed as one does that another attempt may serve.
 func TestRestartUnderAReader(t *testing.T) {
+	t.Parallel()
 	first := newRig(t, rigOptions{})
 	const length = 20 * mib
 	tk := first.store.put("f", "v1", length)

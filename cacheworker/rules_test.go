@@ -76,6 +76,7 @@ func TestShareOfQuotasIsKept(t *testing.T) {
 }
 
 func TestRefresh(t *testing.T) {
+	t.Parallel()
 	p := newPair(t)
 	must.Eventually(t, "ready", func() bool { return p.w.Ready() == nil })
 	same, changed, gone, denied := p.put("d/same", 10), p.put("d/changed", 10), p.put("d/gone", 10), p.put("d/denied", 10)

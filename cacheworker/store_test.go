@@ -3,11 +3,13 @@ package cacheworker
 import (
 	"bytes"
 	"context"
+	"crypto/aes"
+	"crypto/cipher"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"io"
 	"iter"
-	"math/rand/v2"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -81,9 +83,9 @@ func (s *fakeStore) registry() ufs.Registry {
 // put makes a file of random bytes.
 func (s *fakeStore) put(path, tag string, length int64) *block.Ticket {
 	data := make([]byte, length)
-	seed := [32]byte{}
-	copy(seed[:], path+tag)
-	_, _ = rand.NewChaCha8(seed).Read(data) // never fails
+	key := sha256.Sum256([]byte(path + tag))
+	c, _ := aes.NewCipher(key[:16]) // several times as fast as math/rand, and the race detector does not slow it
+	cipher.NewCTR(c, key[16:]).XORKeyStream(data, data)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.files[path] = fakeFile{data: data, length: length, tag: tag}

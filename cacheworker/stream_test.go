@@ -241,6 +241,7 @@ func TestReadsGoBeforeLoadsBeforeRepairs(t *testing.T) {
 // TestFrozenStoreDelaysNobodyElse lets the server of one mount answer nothing
 // any more while many read from it and load it.
 func TestFrozenStoreDelaysNobodyElse(t *testing.T) {
+	t.Parallel()
 	r := newRig(t, rigOptions{cfg: func(c *Config) {
 		c.FetchSize, c.MaxInflightBytes, c.FetchConcurrency = mib, 8*mib, 64
 	}})
@@ -257,7 +258,7 @@ func TestFrozenStoreDelaysNobodyElse(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	var g sync.WaitGroup
 	for i := range 30 {
-		tk := r.store.put("frozen/"+string(rune('a'+i)), "v1", 4*mib)
+		tk := r.store.putSparse("frozen/"+string(rune('a'+i)), "v1", 4*mib)
 		h := r.open(r.conn, tk)
 		g.Go(func() { _, _ = r.conn.ReadAt(ctx, h, make([]byte, tk.Length), 0, blockio.ReadOptions{}) })
 	}
@@ -278,6 +279,7 @@ func TestFrozenStoreDelaysNobodyElse(t *testing.T) {
 
 // TestFrozenStoreDoesNotHoldTheStop has a request that cannot be canceled.
 func TestFrozenStoreDoesNotHoldTheStop(t *testing.T) {
+	t.Parallel()
 	r := newRig(t, rigOptions{cfg: func(c *Config) { c.DrainTimeout = size.Duration(10 * time.Millisecond) }})
 	tk := r.store.put("f", "v1", mib)
 	asked, goOn := make(chan struct{}), make(chan struct{})
@@ -301,6 +303,7 @@ func TestFrozenStoreDoesNotHoldTheStop(t *testing.T) {
 }
 
 func TestFullColdReadFetchesEachByteOnce(t *testing.T) {
+	t.Parallel()
 	r := newRig(t, rigOptions{capacity: 512 * size.MiB})
 	const length, step = 100*mib + 4321, 128 << 10
 	tk := r.store.putSparse("f", "v1", length)
@@ -322,6 +325,7 @@ func TestFullColdReadFetchesEachByteOnce(t *testing.T) {
 // TestRandomSmallReadsOfABigFile is 1,000 aligned reads of 4 KiB of a file of
 // 1 GiB that is not cached: each fetches its page and nothing else.
 func TestRandomSmallReadsOfABigFile(t *testing.T) {
+	t.Parallel()
 	r := newRig(t, rigOptions{capacity: 256 * size.MiB})
 	const length, reads = 1 << 30, 1000
 	tk := r.store.putSparse("f", "v1", length)

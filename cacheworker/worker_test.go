@@ -9,6 +9,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"runtime"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -32,7 +33,11 @@ import (
 	"millrace/ufs"
 )
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+func TestMain(m *testing.M) {
+	// Ballast: with a small heap, the collector would run all the time and give the kernel its memory back.
+	defer runtime.KeepAlive(make([]byte, 64<<20))
+	goleak.VerifyTestMain(m)
+}
 
 // rig is a worker with a real tier and real connections over a fake
 // under-store.
@@ -212,6 +217,7 @@ const mib = 1 << 20
 // TestColdReadersShareOneFetch reads one file with 8 readers at random
 // offsets and lengths, cold and then warm.
 func TestColdReadersShareOneFetch(t *testing.T) {
+	t.Parallel()
 	r := newRig(t, rigOptions{})
 	const length = 20*mib + 12345
 	tk := r.store.put("dir/file", "v1", length)
@@ -272,6 +278,7 @@ func TestRandomReadsFetchTheirPagesAlone(t *testing.T) {
 
 // TestEvictingReaders reads four times what the cache holds, with 8 readers.
 func TestEvictingReaders(t *testing.T) {
+	t.Parallel()
 	r := newRig(t, rigOptions{capacity: 24 * size.MiB})
 	var tickets []*block.Ticket
 	var total int64
@@ -309,6 +316,7 @@ func TestEvictingReaders(t *testing.T) {
 // file and in such that are not. Reads of less than a page bring no checksum,
 // so that nothing but the bytes tells of one that was punched on its way.
 func TestPunchedBlocks(t *testing.T) {
+	t.Parallel()
 	for name, blockSize := range map[string]int64{"sent": 2 * mib, "copied": mib} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -342,6 +350,7 @@ func TestPunchedBlocks(t *testing.T) {
 // TestBigFileThroughASmallCache reads a file to its end that is larger than
 // the cache.
 func TestBigFileThroughASmallCache(t *testing.T) {
+	t.Parallel()
 	r := newRig(t, rigOptions{capacity: 24 * size.MiB})
 	const length = 90 * mib // above what is evicted as a whole
 	tk := r.store.put("big", "v1", length)
@@ -604,6 +613,7 @@ func TestRestartKeepsPagesAndIdentity(t *testing.T) {
 }
 
 func TestDropWhileReading(t *testing.T) {
+	t.Parallel()
 	r := newRig(t, rigOptions{})
 	tk := r.store.put("f", "v1", 8*mib)
 	ctx, cancel := context.WithCancel(t.Context())

@@ -32,7 +32,7 @@ func TestMain(m *testing.M) {
 	}
 	flag.Parse()
 	checksByDefault()
-	// The live heap is small. Without this, a few buffers start the collector, and their memory goes back to the kernel.
+	// Ballast: with a small heap, the collector would run all the time and give the kernel its memory back.
 	defer runtime.KeepAlive(make([]byte, 32<<20))
 	goleak.VerifyTestMain(m)
 }
