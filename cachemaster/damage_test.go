@@ -181,11 +181,14 @@ func flip(t *testing.T, path, text string) {
 	if !bytes.Contains(content, []byte(text)) {
 		t.Fatalf("%s has no %q", path, text)
 	}
-	for at := range content {
-		if bytes.HasPrefix(content[at:], []byte(text)) {
-			_, err = f.WriteAt([]byte{text[0] ^ 2}, int64(at))
-			must.OK(t, err)
+	for at := 0; ; at++ {
+		skip := bytes.Index(content[at:], []byte(text))
+		if skip < 0 {
+			return
 		}
+		at += skip
+		_, err = f.WriteAt([]byte{text[0] ^ 2}, int64(at))
+		must.OK(t, err)
 	}
 }
 

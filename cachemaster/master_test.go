@@ -6,6 +6,7 @@ import (
 	"io"
 	"log/slog"
 	"net"
+	"runtime"
 	"sync"
 	"testing"
 	"time"
@@ -25,7 +26,11 @@ import (
 	"millrace/internal/testmode"
 )
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+func TestMain(m *testing.M) {
+	// Ballast: with a small heap, the collector would run all the time and give the kernel its memory back.
+	defer runtime.KeepAlive(make([]byte, 64<<20))
+	goleak.VerifyTestMain(m)
+}
 
 // testClock is a clock that tests move.
 type testClock struct {

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io"
 	"iter"
-	"os"
 	"path/filepath"
 	"reflect"
 	"slices"
@@ -16,6 +15,7 @@ import (
 	"testing"
 
 	"github.com/hashicorp/raft"
+	"go.etcd.io/bbolt"
 
 	"millrace/api"
 	"millrace/cachemaster/tree"
@@ -96,9 +96,8 @@ func (n *native) unlink(name string) {
 // crashed returns a store with what the file has now.
 func (n *native) crashed() *Store {
 	must.OK(n.t, n.finishWrite())
-	b, err := os.ReadFile(n.path)
 	path := filepath.Join(n.t.TempDir(), "s.db")
-	must.OK(n.t, errors.Join(err, os.WriteFile(path, b, 0o600)))
+	must.OK(n.t, n.db.View(func(tx *bbolt.Tx) error { return tx.CopyFile(path, 0o600) })) // without the space that is only reserved
 	return open(n.t, path)
 }
 

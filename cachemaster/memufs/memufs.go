@@ -176,10 +176,11 @@ func (s *Store) listing(dir string, o ufs.ListOptions) ([]ufs.Info, error) {
 	}
 	var found []ufs.Info
 	exists := dir == ""
-	for _, p := range s.sorted() {
+	first, _ := slices.BinarySearch(s.sorted(), prefix)
+	for _, p := range s.sorted()[first:] {
 		rest, ok := strings.CutPrefix(p, prefix)
 		if !ok {
-			continue
+			break
 		}
 		exists = true
 		name, _, deep := strings.Cut(rest, "/")
