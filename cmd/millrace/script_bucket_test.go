@@ -21,6 +21,7 @@ func TestLoadListsInBucket(t *testing.T) { scriptInBucket(t, "loadlists", "lists
 // "maketree KEY" replaces an object by one below its name, past the cluster.
 func scriptInBucket(t *testing.T, script, bucket string) {
 	t.Helper()
+	t.Parallel()
 	server := testenv.StartS3(t)
 	objects := server.Bucket(t, bucket)
 	proxy := testenv.Proxy(t, server.Endpoint)

@@ -38,6 +38,7 @@ func TestMountScripts(t *testing.T) {
 
 func scripts(t *testing.T, dir string) {
 	t.Helper()
+	t.Parallel()
 	testscript.Run(t, testscript.Params{
 		Dir:                 dir,
 		RequireExplicitExec: true,

@@ -7,6 +7,7 @@ import (
 	"context"
 	"encoding/binary"
 	"log/slog"
+	"math/rand/v2"
 	"net"
 	"os"
 	"sync"
@@ -147,16 +148,19 @@ func (f *file) Close() error {
 
 // Fill makes up the bytes of a file at off.
 func Fill(p []byte, id block.FileID, off int64) {
-	seed := binary.LittleEndian.Uint64(id[:])
-	var word [8]byte
-	for len(p) > 0 {
-		x := seed ^ uint64(off/8)*0x9e3779b97f4a7c15
-		x ^= x >> 29
-		binary.LittleEndian.PutUint64(word[:], x*0xbf58476d1ce4e5b9)
-		n := copy(p, word[off%8:])
-		p, off = p[n:], off+int64(n)
+	table := noise()
+	at := (binary.LittleEndian.Uint64(id[:])>>1 + uint64(off)) % uint64(len(table))
+	for ; len(p) > 0; at = 0 {
+		p = p[copy(p, table[at:]):]
 	}
 }
+
+// noise is what all files are made of. Its length is prime, so that no two pages of a file are alike.
+var noise = sync.OnceValue(func() []byte { //nolint:gochecknoglobals // never changed
+	b := make([]byte, 1_048_573)
+	_, _ = rand.NewChaCha8([32]byte{}).Read(b) // never fails
+	return b
+})
 
 // BytesOf returns all bytes of a file.
 func BytesOf(t *block.Ticket) []byte {
