@@ -3,14 +3,22 @@ package rig
 import (
 	"bytes"
 	"crypto/sha3"
+	"crypto/subtle"
 	"encoding/binary"
 	"fmt"
+	"sync"
 )
 
-const unitSize = 1 << 20
+const (
+	unitSize = 1 << 20
+	padSize  = 1021 // a prime, so that no two pages of a unit have the pad at the same place
+)
+
+// noise is common to all objects. Hashing a whole unit for each would take longer than reading it.
+var noise = sync.OnceValue(func() []byte { return sha3.SumSHAKE128(nil, unitSize) }) //nolint:gochecknoglobals // a constant table
 
 // Content yields the bytes of one object, as bench/dataset.py defines them:
-// SHAKE-128 of the key, 1 MiB of it, repeated; in objects above 1 MiB the
+// 1 MiB of noise, combined with a hash of the key, and repeated; in objects above 1 MiB the
 // first 8 bytes of each MiB are its number, little-endian. The shards of a Model begin with their header.
 // It is safe for concurrent use.
 type Content struct {
@@ -21,7 +29,12 @@ type Content struct {
 
 // NewContent prepares the content of the object with that key and size.
 func NewContent(key string, size int64) *Content {
-	return &Content{size: size, unit: sha3.SumSHAKE128([]byte(key), int(min(size, unitSize))), header: modelHeader(key, size)}
+	unit := make([]byte, min(size, unitSize))
+	pad := sha3.SumSHAKE128([]byte("key "+key), min(len(unit), padSize))
+	for at := 0; at < len(unit); at += padSize {
+		subtle.XORBytes(unit[at:], noise()[at:len(unit)], pad)
+	}
+	return &Content{size: size, unit: unit, header: modelHeader(key, size)}
 }
 
 // ReadAt fills p with the bytes at off. p must lie within the object.

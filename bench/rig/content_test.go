@@ -14,9 +14,9 @@ func TestContentIsThatOfTheDataset(t *testing.T) {
 		size int64
 		hash string
 	}{
-		{"tiny/00001.txt", 1 << 10, "28a04e8450f2b45dba0b5374eddcd97ef3330f2cdf7f1594ab49cde916285127"},
-		{"small/001/002.jpg", 100 << 10, "7c608e654d1d612c01ead250f32805c8c957f4c95c2b349b4adab1cbcbb57294"},
-		{"big/0.bin", 3<<20 + 12345, "472cb103d28bfd664811f6ae515bf9456b6ce3b93c2345deec0e4cdd0212f140"},
+		{"tiny/00001.txt", 1 << 10, "3985f4e7135fe4ec280270a9bf31f080712d2fdd19c3e219c5acbb9160ed27cc"},
+		{"small/001/002.jpg", 100 << 10, "11a1963ba5523944bd244387778f7f5c4fb11d0d755be4a4f12ae433654058b5"},
+		{"big/0.bin", 3<<20 + 12345, "1496a6962ddc4d491d56f64d62b9426b1fb02aec41b84807766d5a156f9a6891"},
 	} {
 		content := NewContent(c.key, c.size)
 		whole := make([]byte, c.size)
