@@ -111,7 +111,26 @@ func (p *Process) start(args []string) error {
 }
 
 // Ready waits until it says that it is ready.
-func (p *Process) Ready(ctx context.Context) error { return p.explain(p.Role.Ready(ctx)) }
+func (p *Process) Ready(ctx context.Context) error {
+	return p.explain(p.Until(ctx, func() error { return process.CheckReady(ctx, p.HTTP) }))
+}
+
+// Until is the function of that name for a condition of the process. It gives up when that ends.
+func (p *Process) Until(ctx context.Context, condition func() error) error {
+	var last error
+	err := Until(ctx, func() error {
+		if last = condition(); !p.Running() {
+			return nil
+		}
+		return last
+	})
+	if err != nil {
+		return fmt.Errorf("%s: %w", p.Name, err)
+	} else if last != nil {
+		return p.Role.Until(ctx, condition) // which says how it has ended
+	}
+	return nil
+}
 
 // Launch starts it and waits until it is ready.
 func (p *Process) Launch(ctx context.Context) error {
