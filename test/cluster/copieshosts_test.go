@@ -82,6 +82,9 @@ func startOnFourHosts(t *testing.T, env ...string) (_ *replicated, _ *hosts.Netw
 // It logs the times that a quiet machine should keep below 5 s and, with -lost-mib 1024, 20 s.
 func TestCopiesOnFourHosts(t *testing.T) {
 	testmode.Long(t)
+	if ranApart(t) {
+		return
+	}
 	r, network, points := startOnFourHosts(t)
 	lost := r.Workers()[3]
 	for _, p := range r.Workers() {

@@ -31,12 +31,12 @@ func impatient(cfg *Config) {
 	cfg.Env = append(cfg.Env, fmt.Sprint("MILLRACE_WORKER_UPLOAD_STALL=", stall))
 }
 
-// TestCopiesLoseAWorkerUnderWriters is not parallel, for the reason that TestNativeWithoutAQuorum gives.
 func TestCopiesLoseAWorkerUnderWriters(t *testing.T) {
 	testmode.Long(t)
+	t.Parallel()
 	for _, copies := range []int{3, 2} {
 		for _, how := range []string{"killed", "paused"} {
-			t.Run(fmt.Sprint(how, "-", copies), func(t *testing.T) {
+			runApart(t, fmt.Sprint(how, "-", copies), func(t *testing.T) {
 				startReplicated(t, 1, 3, defaultTimers, fmt.Sprint("copies=", copies)).loseWorker(t, copies, how == "paused")
 			})
 		}
@@ -282,9 +282,11 @@ func TestCopiesFenceAPausedPrimary(t *testing.T) {
 	r.verifyWithout(t, r.Workers()[1:3]...)
 }
 
-// TestCopiesWithoutAQuorum is not parallel, for the reason that TestNativeWithoutAQuorum gives.
 func TestCopiesWithoutAQuorum(t *testing.T) {
 	testmode.Long(t)
+	if ranApart(t) {
+		return
+	}
 	r := startReplicated(t, 1, 3, impatient)
 	point, cl, next := r.mountOn(t, 0).MountPoint, r.on(t, 0), content("next", ownSegment)
 	r.fill(t, "before")

@@ -99,6 +99,7 @@ func TestCopyThereAndBack(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
+			t.Parallel()
 			c := startCopying(t, 1, 2, nil)
 			bind(t, c)
 			root := c.mountOn(t, 0).MountPoint + "/scratch"

@@ -25,8 +25,10 @@ func cuttable(t *testing.T, p *Process) *disk.Image {
 // TestMastersLosePower cuts the power of all masters at once while the mount
 // table changes: what was acknowledged is there afterwards.
 func TestMastersLosePower(t *testing.T) {
+	t.Parallel()
 	for _, masters := range []int{1, 3} {
 		t.Run(fmt.Sprint(masters), func(t *testing.T) {
+			t.Parallel()
 			var images []*disk.Image
 			c := prepare(t, masters, 0, nil)
 			for _, m := range c.Masters() {
@@ -107,6 +109,9 @@ func (c *Cluster) bindUntilCut(t *testing.T, images []*disk.Image, round int, ur
 // serves right bytes afterwards, of what it kept and of what it has to fetch
 // again.
 func TestWorkerLosesPower(t *testing.T) {
+	if ranApart(t) {
+		return
+	}
 	c, n := prepareOnHosts(t, 1, 2, func(cfg *Config) { cfg.Cache = "64MiB" })
 	w := c.Workers()[0]
 	image := cuttable(t, w)
@@ -141,6 +146,7 @@ func TestWorkerLosesPower(t *testing.T) {
 // disk again when that is well.
 func TestWorkersDiskFails(t *testing.T) {
 	testmode.Long(t)
+	t.Parallel()
 	testenv.Require(t, testenv.Strace)
 	c := start(t, 1, 2, func(cfg *Config) { cfg.TierTOML = `probe_interval = "100ms"` })
 	files := c.source(t, 40, 300<<10)
@@ -167,6 +173,7 @@ func TestWorkersDiskFails(t *testing.T) {
 // TestLeadersDiskFails lets the disk of the leader fail under load: another
 // master leads soon, and no client sees an error.
 func TestLeadersDiskFails(t *testing.T) {
+	t.Parallel()
 	testenv.Require(t, testenv.Strace)
 	c := start(t, 3, 1, nil)
 	l := newLoad(t, c, c.source(t, 8, 300<<10), stores(t))

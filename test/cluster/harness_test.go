@@ -79,8 +79,7 @@ func prepare(t *testing.T, masters, workers int, change func(*Config)) *Cluster 
 	return &Cluster{c}
 }
 
-// prepareOnHosts is prepare with a host for each process. There is one network:
-// such tests run alone.
+// prepareOnHosts is prepare with a host for each process. It needs ranApart.
 func prepareOnHosts(t *testing.T, masters, workers int, change func(*Config)) (*Cluster, *hosts.Network) {
 	t.Helper()
 	testenv.Require(t, testenv.Namespaces)

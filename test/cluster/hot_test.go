@@ -18,11 +18,13 @@ import (
 // under-store gives the file once.
 func TestHotBlocks(t *testing.T) {
 	testmode.Long(t)
+	t.Parallel()
 	for name, placing := range map[string]string{
 		"a file of one owner":  "",
 		"a file by its blocks": "whole_file_limit = \"1KiB\"\n",
 	} {
 		t.Run(name, func(t *testing.T) {
+			t.Parallel()
 			const workers, size = 3, 1 << 20
 			c := start(t, 1, workers, func(cfg *Config) {
 				ofOwnHosts(cfg)

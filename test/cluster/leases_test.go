@@ -116,6 +116,9 @@ type leasing struct {
 // TestLeasesShowNoStaleFile has a mount change files that two others keep opening under leases, one of which
 // is paused, cut off, or left with a deposed leader.
 func TestLeasesShowNoStaleFile(t *testing.T) {
+	if ranApart(t) {
+		return
+	}
 	testenv.Require(t, testenv.Fuse)
 	l := startLeasing(t)
 	faults := []struct {

@@ -23,6 +23,7 @@ var objects = flag.Int("objects", 3000, "size of the bucket of TestScale, a mult
 // once.
 func TestScale(t *testing.T) {
 	testmode.Long(t)
+	t.Parallel()
 	keys := testenv.NumberedKeys{Prefix: "d/", N: *objects, Size: 8}
 	var list, refused []string
 	for i := range keys.N {

@@ -228,6 +228,9 @@ func TestLocksOfMountsThatFail(t *testing.T) {
 // programs go on running.
 func TestLocksOfAHostThatIsCutOff(t *testing.T) {
 	testmode.Long(t)
+	if ranApart(t) {
+		return
+	}
 	r, network, points := startOnFourHosts(t)
 	files := r.lockFiles(t, "/scratch/")
 	losers := tryLocks(t, points[0], files, os.O_RDWR, nil)

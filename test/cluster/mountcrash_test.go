@@ -22,8 +22,6 @@ import (
 	"millrace/internal/wait"
 )
 
-// These tests keep files open, and so are not parallel; see outage_test.go.
-
 func crashMount(t *testing.T, mount *Process) {
 	t.Helper()
 	pause, err := mount.Crash(bounded(t))
@@ -101,6 +99,7 @@ func wantNothingOpen(t *testing.T, mount *Process) {
 }
 
 func TestCrashKeepsWhatIsOpen(t *testing.T) {
+	t.Parallel()
 	eachRemount(t, func(t *testing.T, o *outages) {
 		t.Helper()
 		check := beginUses(t, o.dir, o.other, crashUses()...)
@@ -117,6 +116,9 @@ func TestCrashKeepsWhatIsOpen(t *testing.T) {
 
 func TestCrashDuringACommitWithoutMasters(t *testing.T) {
 	testmode.Long(t)
+	if ranApart(t) {
+		return
+	}
 	o := startOutages(t, "native", true)
 	log, done := o.written(t, "log", os.O_APPEND|os.O_SYNC), make(chan error)
 	must.OK(t, o.Masters()[0].Pause())
@@ -163,6 +165,7 @@ func appendUnderLock(name string, done *atomic.Bool, count *atomic.Int64) (confi
 
 func TestCrashesUnderLoad(t *testing.T) {
 	testmode.Long(t)
+	t.Parallel()
 	eachRemount(t, func(t *testing.T, o *outages) {
 		t.Helper()
 		var done atomic.Bool
@@ -218,6 +221,9 @@ func notificationWaits(mount *Process) bool {
 // the killed process from ending, and with it the locks of its master and its worker.
 func TestCrashOfAProcessThatCannotEnd(t *testing.T) {
 	testmode.Long(t)
+	if ranApart(t) {
+		return
+	}
 	up, other, dir := startUp(t, "--ufs-opt write=through")
 	t.Cleanup(func() { _ = other.Resume() })
 	var calls errgroup.Group // which are in flight, and may fail

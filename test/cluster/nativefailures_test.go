@@ -279,10 +279,11 @@ func TestNativeFreesWhatAKilledMountHadOpen(t *testing.T) {
 	n.awaitExpiry(t)
 }
 
-// TestNativeWithoutAQuorum is not parallel: a process that another test starts inherits the open
-// file, and would wait at its exec for the close that hangs.
 func TestNativeWithoutAQuorum(t *testing.T) {
 	testmode.Long(t)
+	if ranApart(t) {
+		return
+	}
 	n := prepareNative(t, 3, 1, func(cfg *Config) {
 		cfg.Env = []string{"MILLRACE_WORKER_UPLOAD_STALL=10s", "MILLRACE_CLIENT_RETRY_FOR=10s"}
 	}).begin(t)

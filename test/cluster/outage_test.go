@@ -17,8 +17,6 @@ import (
 	"millrace/internal/testmode"
 )
 
-// Tests that have files open during an outage are not parallel: the processes of others would inherit them, and wait.
-
 // outages is a cluster with short timeouts, and two mounts.
 type outages struct {
 	*native
@@ -72,7 +70,7 @@ func eachOutage(t *testing.T, hard bool, test func(t *testing.T, o *outages, rol
 	t.Helper()
 	for _, mode := range []string{"native", "back", "through"}[:testmode.Size(1, 3)] {
 		for _, role := range []string{"worker", "master"}[:testmode.Size(1, 2)] {
-			t.Run(mode+" without "+role, func(t *testing.T) { test(t, startOutages(t, mode, hard), role) })
+			runApart(t, mode+" without "+role, func(t *testing.T) { test(t, startOutages(t, mode, hard), role) })
 		}
 	}
 }
@@ -105,6 +103,7 @@ func fill(f *os.File) ([]byte, error) {
 }
 
 func TestATimeoutEndsNoFile(t *testing.T) {
+	t.Parallel()
 	eachOutage(t, false, func(t *testing.T, o *outages, role string) {
 		t.Helper()
 		log, state := o.written(t, "log", os.O_APPEND), o.written(t, "state", os.O_TRUNC)
@@ -120,8 +119,9 @@ func TestATimeoutEndsNoFile(t *testing.T) {
 
 func TestWritesAndTruncationsThatTimeOut(t *testing.T) {
 	testmode.Long(t)
+	t.Parallel()
 	for _, mode := range []string{"native", "back", "through"} {
-		t.Run(mode, func(t *testing.T) {
+		runApart(t, mode, func(t *testing.T) {
 			o := startOutages(t, mode, false)
 			grown, cut, torn := o.written(t, "grown", os.O_APPEND), o.written(t, "cut", os.O_APPEND), o.written(t, "torn", os.O_TRUNC)
 			must.OK(t, cut.Sync())
@@ -146,6 +146,9 @@ func TestWritesAndTruncationsThatTimeOut(t *testing.T) {
 
 func TestALateTruncationSparesANewerVersion(t *testing.T) {
 	testmode.Long(t)
+	if ranApart(t) {
+		return
+	}
 	o := startOutages(t, "native", false)
 	f := o.written(t, "f", os.O_APPEND)
 	must.OK(t, f.Sync())
@@ -163,6 +166,9 @@ func TestALateTruncationSparesANewerVersion(t *testing.T) {
 
 func TestNoCloseWaitsForAForgottenWorker(t *testing.T) {
 	testmode.Long(t)
+	if ranApart(t) {
+		return
+	}
 	r := startReplicated(t, 1, 2, func(cfg *Config) {
 		noticesSilence(cfg)
 		cfg.Env = append(cfg.Env, "MILLRACE_FUSE_HARD=true", "MILLRACE_CLIENT_RETRY_FOR=5s")
@@ -177,8 +183,9 @@ func TestNoCloseWaitsForAForgottenWorker(t *testing.T) {
 
 func TestAFileThatIsClosedInAnOutageIsCommittedLater(t *testing.T) {
 	testmode.Long(t)
+	t.Parallel()
 	for _, role := range []string{"master", "worker"} {
-		t.Run(role, func(t *testing.T) {
+		runApart(t, role, func(t *testing.T) {
 			o := startOutages(t, "back", false)
 			log, state, again := o.written(t, "log", os.O_APPEND), o.written(t, "state", os.O_TRUNC), o.written(t, "again", os.O_TRUNC)
 			o.without(t, role, func() { wantTimeouts(t, log.Close, state.Close, again.Close) })
@@ -194,6 +201,9 @@ func TestAFileThatIsClosedInAnOutageIsCommittedLater(t *testing.T) {
 // Under write-through a failed close leaves the old object, so all of the new one has to be in the recovery directory.
 func TestAFileThatIsClosedWithoutItsWorkerIsKeptWhole(t *testing.T) {
 	testmode.Long(t)
+	if ranApart(t) {
+		return
+	}
 	o, rest := startOutages(t, "through", false), content("large", 5<<20+7)
 	log, state, large := o.written(t, "log", os.O_APPEND), o.written(t, "state", os.O_TRUNC), o.written(t, "large", os.O_TRUNC)
 	must.OK(t, second(large.Write(rest)))
@@ -219,8 +229,9 @@ func TestAFileThatIsClosedWithoutItsWorkerIsKeptWhole(t *testing.T) {
 
 func TestALockStaysUntilItsLateCommit(t *testing.T) {
 	testmode.Long(t)
+	t.Parallel()
 	for _, mode := range []string{"native", "through"} {
-		t.Run(mode, func(t *testing.T) {
+		runApart(t, mode, func(t *testing.T) {
 			o := startOutages(t, mode, false)
 			f := o.written(t, "f", os.O_APPEND)
 			next := openFile(t, o.other+"f", os.O_RDWR)
@@ -300,6 +311,9 @@ func TestAHardMountStopsInAnOutage(t *testing.T) {
 // TestChangesOutliveTheSessionOfTheirMount cuts a mount off in the middle of changes that fail if they are made twice.
 func TestChangesOutliveTheSessionOfTheirMount(t *testing.T) {
 	testmode.Long(t)
+	if ranApart(t) {
+		return
+	}
 	r, network, points := startOnFourHosts(t, "MILLRACE_FUSE_HARD=true", "MILLRACE_CLIENT_RETRY_FOR=5s")
 	o := &outages{dir: points[0] + "/scratch/", other: points[1] + "/scratch/"}
 	f := o.written(t, "f", os.O_TRUNC)
@@ -329,6 +343,9 @@ func TestChangesOutliveTheSessionOfTheirMount(t *testing.T) {
 
 func TestLocksOutliveALeaderOnTheirOwnHost(t *testing.T) {
 	testmode.Long(t)
+	if ranApart(t) {
+		return
+	}
 	r, _, points := startOnFourHosts(t)
 	var files []*os.File
 	for round := range 4 {

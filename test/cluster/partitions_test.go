@@ -14,6 +14,9 @@ import (
 // TestPartitions parts the network in every way under load, in which changes
 // and reads go on and see no error, and heals it again.
 func TestPartitions(t *testing.T) {
+	if ranApart(t) {
+		return
+	}
 	c, n := prepareOnHosts(t, 3, 4, defaultTimers)
 	must.OK(t, c.Start(bounded(t)))
 	l := newLoad(t, c, c.source(t, 8, 300<<10), stores(t))

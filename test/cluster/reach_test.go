@@ -11,6 +11,9 @@ import (
 // TestListenOnAllAddresses: masters and workers that listen on 0.0.0.0 tell others
 // the address of their host.
 func TestListenOnAllAddresses(t *testing.T) {
+	if ranApart(t) {
+		return
+	}
 	c, _ := prepareOnHosts(t, 3, 2, func(cfg *Config) {
 		for key, port := range map[string]string{
 			"MASTER_LISTEN": "7760", "MASTER_RAFT_LISTEN": "7761", "MASTER_HTTP_LISTEN": "7762",
@@ -46,6 +49,9 @@ func TestListenOnAllAddresses(t *testing.T) {
 // TestListenOnLoopback: who would tell other hosts an address of its own alone
 // does not start, and says what to set.
 func TestListenOnLoopback(t *testing.T) {
+	if ranApart(t) {
+		return
+	}
 	for role, listens := range map[string]map[string]string{
 		"master-1": {"master.listen": "7760", "master.raft_listen": "7761"},
 		"worker-0": {"worker.listen": "7770", "worker.data_listen": "7771"},

@@ -18,6 +18,7 @@ import (
 
 // TestReaderKeepsToHisGrants: who may read /a is refused /b, until that is granted too.
 func TestReaderKeepsToHisGrants(t *testing.T) {
+	t.Parallel()
 	const size = 300 << 10
 	source := t.TempDir()
 	for _, p := range []string{"/a/f", "/b/f", "/f"} {

@@ -25,8 +25,6 @@ import (
 	"millrace/test/harness"
 )
 
-// These tests keep files open, and so are not parallel; see outage_test.go.
-
 func remount(t *testing.T, mount *Process, binary string) error {
 	t.Helper()
 	_, pause, err := launcher.Remount(bounded(t), mount.MountPoint, binary, "")
@@ -52,7 +50,7 @@ func wantRefusal(t *testing.T, err error, text string) {
 func eachRemount(t *testing.T, test func(*testing.T, *outages)) {
 	t.Helper()
 	for _, options := range []string{"HARD=false", "HARD=true", "PASSTHROUGH=off"}[:testmode.Size(1, 3)] {
-		t.Run(options, func(t *testing.T) {
+		runApart(t, options, func(t *testing.T) {
 			n := prepareNative(t, 1, 1, func(cfg *Config) { cfg.Env = append(cfg.Env, "MILLRACE_FUSE_"+options) }).begin(t)
 			for _, mode := range []string{"back", "through"} {
 				n.run(t, "ufs", "add", "/"+mode, "file://"+t.TempDir(), "--ufs-opt", "write="+mode)
@@ -66,6 +64,7 @@ func eachRemount(t *testing.T, test func(*testing.T, *outages)) {
 }
 
 func TestRemountKeepsWhatIsOpen(t *testing.T) {
+	t.Parallel()
 	eachRemount(t, func(t *testing.T, o *outages) {
 		t.Helper()
 		check := beginUses(t, o.dir, o.other)
@@ -81,6 +80,9 @@ func TestRemountKeepsWhatIsOpen(t *testing.T) {
 
 func TestRemountToABinaryThatHangs(t *testing.T) {
 	testmode.Long(t)
+	if ranApart(t) {
+		return
+	}
 	o := startOutages(t, "native", true)
 	check, pipe := beginUses(t, o.dir, o.other), filepath.Join(t.TempDir(), "pipe")
 	must.OK(t, unix.Mkfifo(pipe, 0o600))
@@ -90,6 +92,9 @@ func TestRemountToABinaryThatHangs(t *testing.T) {
 
 func TestRemountIsRefusedWhileCallsWait(t *testing.T) {
 	testmode.Long(t)
+	if ranApart(t) {
+		return
+	}
 	o := startOutages(t, "native", false)
 	f := o.written(t, "f", os.O_APPEND)
 	o.without(t, "worker", func() {
@@ -123,6 +128,7 @@ func churn(dir string, done *atomic.Bool) error {
 }
 
 func TestRemountsUnderLoad(t *testing.T) {
+	t.Parallel()
 	eachRemount(t, func(t *testing.T, o *outages) {
 		t.Helper()
 		var done atomic.Bool
@@ -150,8 +156,9 @@ func TestRemountsUnderLoad(t *testing.T) {
 }
 
 func TestRemountAndCrashOfUp(t *testing.T) {
+	t.Parallel()
 	for _, flags := range []string{"--ufs-opt write=through", "--ufs-opt write=back", "", "--num-masters 3 --num-workers 2"}[:testmode.Size(1, 4)] {
-		t.Run(flags, func(t *testing.T) {
+		runApart(t, flags, func(t *testing.T) {
 			up, other, dir := startUp(t, flags)
 			check := beginUses(t, dir+"/one/", dir+"/two/")
 			must.OK(t, remount(t, up.Process, binary))

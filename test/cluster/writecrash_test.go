@@ -135,6 +135,9 @@ func TestWriteFailsWithItsWorker(t *testing.T) {
 // A power cut takes what the worker's disk had not synced. The close may fail for that,
 // but must not store a file with gaps.
 func TestWriteAcrossAPowerCut(t *testing.T) {
+	if ranApart(t) {
+		return
+	}
 	c, network := prepareOnHosts(t, 1, 1, func(cfg *Config) { cfg.WorkerTOML = `drafts_capacity = "90MiB"` })
 	worker, dir := c.Workers()[0], t.TempDir()
 	image := cuttable(t, worker)

@@ -43,18 +43,14 @@ func Main(main func() int, timeout time.Duration) (status int) {
 
 // again runs this program once more, in namespaces of its own.
 func again(ctx context.Context, timeout time.Duration) error {
-	self, err := os.Executable()
+	// Shared, so that hosts, which have slave namespaces, see an unmount.
+	cmd, err := inNewNetwork(context.WithoutCancel(ctx), "mount --make-rshared /", os.Args[1:])
 	if err != nil {
 		return err
 	}
-	// Shared, so that hosts, which have slave namespaces, see an unmount.
-	const enter = `ip link set lo up && mount --make-rshared / && exec "$0" "$@"`
-	cmd := exec.CommandContext(context.WithoutCancel(ctx), "sh", append([]string{"-c", enter, self}, os.Args[1:]...)...)
 	cmd.Env = append(os.Environ(), insideVariable+"=1")
 	cmd.Stdout, cmd.Stderr = os.Stdout, os.Stderr
-	cmd.SysProcAttr = &syscall.SysProcAttr{
-		Pdeathsig: syscall.SIGKILL, Cloneflags: syscall.CLONE_NEWNET, Unshareflags: syscall.CLONE_NEWNS,
-	}
+	cmd.SysProcAttr.Unshareflags = syscall.CLONE_NEWNS
 	p, err := child.Start(cmd)
 	if err != nil {
 		return err
@@ -65,4 +61,22 @@ func again(ctx context.Context, timeout time.Duration) error {
 	case <-p.Done():
 		return p.Err()
 	}
+}
+
+// Again returns a command that runs this program once more. If this one is Inside, that one can make a
+// Network of its own. It shares the mounts, since a copy of them would keep disks in use.
+func Again(ctx context.Context, args ...string) (*exec.Cmd, error) {
+	if Inside() {
+		return inNewNetwork(ctx, "true", args)
+	}
+	self, err := os.Executable()
+	return exec.CommandContext(ctx, self, args...), err
+}
+
+// inNewNetwork returns a command that runs a script and then this program.
+func inNewNetwork(ctx context.Context, script string, args []string) (*exec.Cmd, error) {
+	self, err := os.Executable()
+	cmd := exec.CommandContext(ctx, "sh", append([]string{"-c", "ip link set lo up && " + script + ` && exec "$0" "$@"`, self}, args...)...)
+	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL, Cloneflags: syscall.CLONE_NEWNET}
+	return cmd, err
 }
