@@ -129,7 +129,7 @@ func TestJobsUseTheIndex(t *testing.T) {
 	must.OK(t, errors.Join(os.Mkdir(in(m, "back/blobs"), 0o750), os.WriteFile(blob, data, 0o600), unix.Setxattr(blob, "user.a", data, 0),
 		os.Chtimes(blob, then, then), os.Symlink("blobs/f", in(m, "back/config")), os.Symlink("blobs", in(m, "back/current"))))
 	u.run(t, "flush")
-	u.run(t, "ufs", "add", "/made", "native:", "--ufs-opt", "copies=1")
+	u.addUFS(t, "/made", "native:", nil, "copies=1")
 	for _, mode := range []string{"read-only", "back"} {
 		u.bindAgain(t, "/as-"+mode, map[string]string{"write": mode})
 		u.run(t, "load", "/as-"+mode)

@@ -53,7 +53,7 @@ func (d *doomed) bind(t *testing.T, at string) uint64 {
 	t.Helper()
 	m, err := d.cl.AddUFS(t.Context(), at, "file://"+d.stores+at, map[string]string{"freshness": "never"})
 	must.OK(t, err)
-	d.run(t, "status", "--wait", waitTimeout.String())
+	d.awaitServing(t)
 	d.run(t, "load", at) // which waits until a new file may be cached
 	must.OK(t, readWhole(t.Context(), d.cl, at+"/f", salvagedSize))
 	return m.ID
@@ -81,7 +81,7 @@ func (d *doomed) refound(t *testing.T, p *Process, args ...string) {
 	must.OK(t, err)
 	must.OK(t, p.Start())
 	must.OK(t, p.Ready(bounded(t)))
-	d.run(t, "status", "--wait", waitTimeout.String())
+	d.awaitServing(t)
 }
 
 // regrow adds the other masters with empty disks, and has one of them lead.

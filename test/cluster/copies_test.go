@@ -144,7 +144,7 @@ func TestCopiesCountFailureDomains(t *testing.T) {
 	if got := r.statCopies(t, fmt.Sprint("/scratch/three/0-", ownSegment)); got.Wanted != 3 || got.Usable != 2 {
 		t.Errorf("stat shows %+v, want 2 copies of 3", got)
 	}
-	must.Eventually(t, "all bytes lack a copy", func() bool { return r.metric(t, "degraded_bytes") == r.metric(t, "live_bytes") })
+	eventually(t, "all bytes lack a copy", func() bool { return r.metric(t, "degraded_bytes") == r.metric(t, "live_bytes") })
 
 	for _, p := range r.Workers()[2:] {
 		p.Kill()

@@ -106,7 +106,7 @@ func TestCopiesOnFourHosts(t *testing.T) {
 		})
 	}
 	for step := range testmode.Bulk(t, 32, *lostMiB) / 32 {
-		must.Eventually(t, "the disk fills", func() bool { return ctx.Err() != nil || r.stored(t, lost) >= (step+1)*32<<20 })
+		eventually(t, "the disk fills", func() bool { return ctx.Err() != nil || r.stored(t, lost) >= (step+1)*32<<20 })
 	}
 	_, err := network.Isolate(t.Context(), "host-3")
 	began := time.Now()

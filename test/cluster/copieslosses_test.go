@@ -340,9 +340,9 @@ func TestCopiesOfAnOpenFileAreWrittenAgain(t *testing.T) {
 	r := startReplicated(t, 1, 2, noticesSilence, "copies=2")
 	data := content("open", block.MaxSegment+ownSegment)
 	open := draft(t, r.on(t, 0), "/scratch/open", client.WriteOptions{}, data)
-	must.Eventually(t, "both have synced the first segment", func() bool { return r.metric(t, "stored_bytes") > 2*block.MaxSegment })
+	eventually(t, "both have synced the first segment", func() bool { return r.metric(t, "stored_bytes") > 2*block.MaxSegment })
 	must.OK(t, os.Rename(r.dirOf(t, r.Workers()[1]), r.segments+".lost"))
-	must.Eventually(t, "the loss is known", func() bool { return r.metric(t, "damaged_replicas_total") > 0 })
+	eventually(t, "the loss is known", func() bool { return r.metric(t, "damaged_replicas_total") > 0 })
 	// A savepoint may just have synced the second segment too. Its loss then shows only at its next sync.
 	const tail = block.MaxSegment - block.MaxRecord
 	must.OK(t, second(open.WriteAt(data[tail:], tail)))

@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -132,7 +133,11 @@ func (r *replicated) disksHave(t *testing.T, copies int) error {
 func (r *replicated) metric(t *testing.T, name string) (n float64) {
 	t.Helper()
 	must.OK(t, harness.Until(bounded(t), func() (err error) {
-		n, err = r.leader(t).Metric(bounded(t), "millrace_master_native_"+name)
+		leader := r.Masters()[0]
+		if len(r.Masters()) > 1 {
+			leader = r.leader(t)
+		}
+		n, err = leader.Metric(bounded(t), "millrace_master_native_"+name)
 		return err
 	}))
 	return n
@@ -155,7 +160,9 @@ func (r *replicated) awaitCopies(t *testing.T, copies int) {
 		}
 		if since.IsZero() {
 			since = time.Now()
-			r.run(t, "mkdir", fmt.Sprint("/scratch/survey-", since.UnixNano())) // an idle cluster is surveyed once a minute
+			r.admin(t, func(ctx context.Context, cl *client.Client) error { // an idle cluster is surveyed once a minute
+				return second(cl.Mkdir(ctx, fmt.Sprint("/scratch/survey-", since.UnixNano()), client.MkdirOptions{}))
+			})
 		}
 		if r.metric(t, "survey_timestamp_seconds") <= float64(since.UnixMilli())/1000 {
 			return errors.New("the leader has made no survey")
@@ -204,8 +211,10 @@ func (r *replicated) adopt(t *testing.T, c *checkpointers) {
 // evict empties the caches of the running workers, so that reads go to segments.
 func (r *replicated) evict(t *testing.T) {
 	t.Helper()
+	cl := r.on(t, 0)
+	defer cl.Close()
 	must.OK(t, harness.Until(bounded(t), func() error {
-		_, err := r.Run(t.Context(), "free", "/scratch")
+		_, err := cl.Free(t.Context(), "/scratch")
 		if err != nil && strings.Contains(err.Error(), "ask worker") &&
 			!slices.ContainsFunc(r.running(), func(p *Process) bool { return strings.Contains(err.Error(), p.Address("grpc")) }) {
 			return nil
@@ -220,18 +229,11 @@ func (r *replicated) verify(t *testing.T) {
 	running := r.running()
 	r.evict(t)
 	cl := r.on(t, slices.Index(r.Workers(), running[0]))
-	wantFiles(t, r.files, func(path string) ([]byte, error) {
-		f, err := cl.Open(t.Context(), path)
-		if err != nil {
-			return nil, err
-		}
-		defer f.Close()
-		return io.ReadAll(io.NewSectionReader(f, 0, f.Size()+1))
-	})
+	wantFiles(t, r.files, func(path string, want []byte) error { return pathHas(t.Context(), cl, path, want) })
 	must.OK(t, cl.Close())
 	r.evict(t)
 	mount := r.mountOn(t, slices.Index(r.Workers(), running[len(running)-1]))
-	wantFiles(t, r.files, func(path string) ([]byte, error) { return os.ReadFile(mount.MountPoint + path) })
+	wantFiles(t, r.files, func(path string, want []byte) error { return fileHas(mount.MountPoint+path, want) })
 	must.OK(t, mount.Terminate(waitTimeout))
 }
 

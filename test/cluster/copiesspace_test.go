@@ -118,20 +118,20 @@ func TestCopiesAreKeptForABackup(t *testing.T) {
 
 	r.run(t, "rm", "-r", "/scratch/removed")
 	must.OK(t, writeWhole(bounded(t), cl, "/scratch/overwritten", nil))
-	must.Eventually(t, "a segment is compacted", func() bool { return r.metric(t, "compacted_bytes_total") > 0 })
+	eventually(t, "a segment is compacted", func() bool { return r.metric(t, "compacted_bytes_total") > 0 })
 	// The segment of a later file goes as usual, and would go after the others.
 	later := content("later", ownSegment)
 	must.OK(t, r.Workers()[1].Terminate(waitTimeout)) // it has no segment from before the backup then
 	launch(t, r.Workers()[1])
 	must.OK(t, writeWhole(bounded(t), r.on(t, 1), "/scratch/later", later))
 	r.run(t, "rm", "/scratch/later", "/scratch/compacted")
-	must.Eventually(t, "the workers have just what the backup names", func() bool { return slices.Equal(r.replicasOn(t, r.Workers()...), named) })
+	eventually(t, "the workers have just what the backup names", func() bool { return slices.Equal(r.replicasOn(t, r.Workers()...), named) })
 
 	master.Kill()
 	must.OK(t, master.Wipe())
 	r.run(t, "masters", "--config", master.ConfigFile(), "restore", backup)
 	launch(t, master)
-	r.run(t, "status", "--wait", waitTimeout.String())
+	r.awaitServing(t)
 	r.verifyWithout(t, r.Workers()[:2]...)
 
 	r.run(t, "rm", "-r", "/scratch/removed", "/scratch/compacted", "/scratch/overwritten")

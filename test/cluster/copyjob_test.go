@@ -597,7 +597,7 @@ func TestCopyGrants(t *testing.T) {
 		t.Error("her copy of a link leads out of her grants")
 	}
 	c.put(t, "/scratch/shared/later")
-	must.Eventually(t, "the schedule copies a new file", func() bool { return slices.Contains(c.names(t, "/scratch/ann/copy"), "later") })
+	eventually(t, "the schedule copies a new file", func() bool { return slices.Contains(c.names(t, "/scratch/ann/copy"), "later") })
 	for _, p := range []string{"/scratch/ann", "/scratch/shared"} {
 		c.run(t, "access", "revoke", "ann", p)
 		if shown := c.run(t, "jobs", "schedules"); !strings.Contains(shown, "stopped: ann may no longer") {

@@ -54,11 +54,7 @@ func newCloud(t *testing.T, server *testenv.S3, name string) cloud {
 
 func (c *copying) bindURI(t *testing.T, at, uri, write string, options map[string]string) {
 	t.Helper()
-	add := []string{"ufs", "add", at, uri, "--ufs-opt", "write=" + write}
-	for key, value := range options {
-		add = append(add, "--ufs-opt", key+"="+value)
-	}
-	c.run(t, add...)
+	c.addUFS(t, at, uri, options, "write="+write)
 }
 
 func (c *copying) bindCloud(t *testing.T, at string, b cloud, write string) {

@@ -171,7 +171,7 @@ func (b between) cutOff(t *testing.T, job client.Copy, copied int64) {
 	t.Helper()
 	b.put(t, job.Source+"/video")
 	id, _ := b.holdPut(t, job, "video")
-	must.Eventually(t, "the other files are copied", func() bool {
+	eventually(t, "the other files are copied", func() bool {
 		j, err := b.cl.Job(t.Context(), id)
 		return err == nil && j.Files.Loaded == copied
 	})

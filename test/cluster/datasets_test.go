@@ -36,14 +36,7 @@ func startDataSet(t *testing.T, server *testenv.S3, options ...string) *dataSet 
 	}
 	d.bucket.Put(t, "train/marked/", nil)
 	d.bucket.Put(t, "training", []byte("beside it"))
-	add := []string{"ufs", "add", "/data", d.bucket.URI(""), "--ufs-opt", "block_size=4MiB"}
-	for key, value := range server.Options(t) {
-		add = append(add, "--ufs-opt", key+"="+strings.Replace(value, server.Endpoint, d.proxy.Endpoint, 1))
-	}
-	for _, o := range options {
-		add = append(add, "--ufs-opt", o)
-	}
-	d.run(t, add...)
+	d.addUFS(t, "/data", d.bucket.URI(""), server.Options(t), append(options, "block_size=4MiB", "endpoint="+d.proxy.Endpoint)...)
 	d.run(t, "load", "/data/train/cached")
 	return d
 }

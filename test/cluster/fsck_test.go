@@ -92,7 +92,7 @@ func TestFsck(t *testing.T) {
 		return c.Wanted == 3 && c.Usable == 3 && len(c.Workers) == 3 &&
 			!slices.ContainsFunc(c.Workers, func(w client.WorkerCopy) bool { return w.State != "good" || w.Bytes != ownSegment })
 	}
-	must.Eventually(t, "the masters know that all three have synced", func() bool {
+	eventually(t, "the masters know that all three have synced", func() bool {
 		s, err := cl.Fsck(t.Context(), client.FsckOptions{}, func(client.FsckFinding) error { return nil })
 		return err == nil && s.ReadBytes > 3*ownSegment && threeGood()
 	})
@@ -108,8 +108,8 @@ func TestFsck(t *testing.T) {
 
 	// One of three copies. The leader's own checks may find and replace it first.
 	var flipped string
-	must.Eventually(t, "the flipped bit is found", func() bool {
-		must.Eventually(t, "three copies are good", threeGood)
+	eventually(t, "the flipped bit is found", func() bool {
+		eventually(t, "three copies are good", threeGood)
 		flipped = n.flipBitOf(t, big)
 		bad := n.fsckNames(t, "/scratch")[client.FsckBadReplica]
 		return len(bad) == 1 && strings.Contains(bad[0].Detail, flipped)
@@ -133,7 +133,7 @@ func TestFsck(t *testing.T) {
 	n.fsckSays(t, "none is removed", "--remove-unreferenced")
 	n.run(t, "rm", "/single/hit")
 	n.fsckNames(t, "/single")
-	must.Eventually(t, "the damaged one of three copies is replaced", threeGood)
+	eventually(t, "the damaged one of three copies is replaced", threeGood)
 
 	// A worker is down: first the masters do not know it yet, and then they do.
 	last := content("last", ownSegment)
@@ -141,7 +141,7 @@ func TestFsck(t *testing.T) {
 	n.run(t, "rm", "-r", "/single/other")
 	n.Workers()[2].Kill()
 	n.fsckNames(t, "", "unavailable /single/last")
-	must.Eventually(t, "the worker is silent", func() bool { return n.statCopies(t, "/single/last").Workers[0].State == "silent" })
+	eventually(t, "the worker is silent", func() bool { return n.statCopies(t, "/single/last").Workers[0].State == "silent" })
 	if found := n.fsckNames(t, "--quick", "unavailable /single/last"); len(found[client.FsckDegraded]) != 1 {
 		t.Errorf("/scratch/big has two copies, and it finds %+v", found)
 	}
@@ -150,8 +150,8 @@ func TestFsck(t *testing.T) {
 	// It returns without that replica.
 	must.OK(t, os.Remove(n.segmentsWith(t, last)[0]))
 	launch(t, n.Workers()[2])
-	must.Eventually(t, "the worker is back", func() bool { return n.statCopies(t, "/single/last").Workers[0].State != "silent" })
-	must.Eventually(t, "the file is named", func() bool {
+	eventually(t, "the worker is back", func() bool { return n.statCopies(t, "/single/last").Workers[0].State != "silent" })
+	eventually(t, "the file is named", func() bool {
 		found, _ := n.fsck(t, "/single/last")
 		return len(found[client.FsckDamaged]) == 1 && found[client.FsckDamaged][0].Bytes == ownSegment
 	})

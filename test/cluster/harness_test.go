@@ -2,15 +2,20 @@ package cluster
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"maps"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 
+	"millrace/client"
 	"millrace/internal/must"
 	"millrace/internal/testenv"
 	"millrace/internal/testmode"
+	launcher "millrace/launch"
 	"millrace/test/harness"
 	"millrace/test/hosts"
 	"millrace/test/opener"
@@ -39,6 +44,10 @@ func TestMain(m *testing.M) {
 func buildAndRun(m *testing.M) int {
 	return testenv.WithProgram(func(program string) int {
 		binary = program
+		// Most processes live for seconds, and would collect their small heaps again and again.
+		if err := os.Setenv("GOGC", "400"); err != nil {
+			panic(err)
+		}
 		return m.Run()
 	})
 }
@@ -125,11 +134,49 @@ func (c *Cluster) source(t *testing.T, files int, size int64, options ...string)
 		must.OK(t, os.WriteFile(filepath.Join(dir, name), content(name, size), 0o600))
 		all["/"+name] = size
 	}
-	add := []string{"ufs", "add", "/", "file://" + dir}
-	for _, o := range options {
-		add = append(add, "--ufs-opt", o)
-	}
-	c.run(t, add...)
-	c.run(t, "status", "--wait", waitTimeout.String())
+	c.addUFS(t, "/", "file://"+dir, nil, options...)
 	return all
+}
+
+// admin calls use with a new client. That costs a tenth of a command, so tests prepare with it.
+func (c *Cluster) admin(t *testing.T, use func(context.Context, *client.Client) error) {
+	t.Helper()
+	cl, err := c.Client(t.Context(), nil)
+	must.OK(t, err)
+	defer cl.Close()
+	must.OK(t, use(bounded(t), cl))
+}
+
+// addUFS does what `ufs add` and `status --wait` do. more are further options, as KEY=VALUE.
+func (c *Cluster) addUFS(t *testing.T, at, uri string, options map[string]string, more ...string) {
+	t.Helper()
+	all := map[string]string{}
+	maps.Copy(all, options)
+	for _, option := range more {
+		key, value, _ := strings.Cut(option, "=")
+		all[key] = value
+	}
+	c.admin(t, func(ctx context.Context, cl *client.Client) error {
+		if _, err := cl.AddUFS(ctx, at, uri, all); err != nil {
+			return err
+		}
+		_, _ = cl.CheckUFS(ctx, at, true) // the command only warns
+		return second(launcher.WaitServing(ctx, cl))
+	})
+}
+
+func (c *Cluster) awaitServing(t *testing.T) {
+	t.Helper()
+	c.admin(t, func(ctx context.Context, cl *client.Client) error { return second(launcher.WaitServing(ctx, cl)) })
+}
+
+// eventually is must.Eventually for conditions that cost a command or a call.
+func eventually(t *testing.T, what string, holds func() bool) {
+	t.Helper()
+	must.OK(t, harness.Until(bounded(t), func() error {
+		if holds() {
+			return nil
+		}
+		return errors.New("want that " + what)
+	}))
 }

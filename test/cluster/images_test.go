@@ -140,7 +140,7 @@ func TestWorkerFromAnOldImage(t *testing.T) {
 	t.Parallel()
 	r := startReplicated(t, 1, 2, nil, "copies=2")
 	cl, p, image := r.on(t, 0), r.Workers()[1], t.TempDir()
-	must.Eventually(t, "a segment grows after the image", func() bool {
+	eventually(t, "a segment grows after the image", func() bool {
 		r.put(t, cl, fmt.Sprint("/scratch/early-", len(r.files)), 1000)
 		before := r.replicasOn(t, p)
 		must.OK(t, harness.CopyDir(t.Context(), r.dirOf(t, p), image))

@@ -26,7 +26,7 @@ func (r *replicated) awaitMoved(t *testing.T, cl *client.Client) {
 	t.Helper()
 	for path, data := range r.files {
 		if len(data) <= block.MaxInline {
-			must.Eventually(t, "the workers have "+path, func() bool { return inlineBytes(t, cl, path) == 0 })
+			eventually(t, "the workers have "+path, func() bool { return inlineBytes(t, cl, path) == 0 })
 		}
 	}
 }
@@ -34,7 +34,7 @@ func (r *replicated) awaitMoved(t *testing.T, cl *client.Client) {
 // putInline writes small files into a directory until one of them is seen on the masters, and returns that.
 func (r *replicated) putInline(t *testing.T, cl *client.Client, dir string) (path string) {
 	t.Helper()
-	must.Eventually(t, "a small file is inline", func() bool {
+	eventually(t, "a small file is inline", func() bool {
 		path = fmt.Sprint(dir, "/small-", len(r.files))
 		r.put(t, cl, path, block.MaxInline)
 		return inlineBytes(t, cl, path) == block.MaxInline
@@ -63,7 +63,7 @@ func TestInlineBytesOutliveTheirWorkerAndLeader(t *testing.T) {
 	if n := inlineBytes(t, cl, "/scratch/log"); n != 20*block.MaxInline {
 		t.Fatalf("the masters have %d bytes of the log, want all", n)
 	}
-	must.Eventually(t, "the log counts as two copies", func() bool {
+	eventually(t, "the log counts as two copies", func() bool {
 		copies, err := cl.Copies(bounded(t), "/scratch/log")
 		return err == nil && copies.Usable == 2 && r.metric(t, "degraded_bytes") >= 20*block.MaxInline
 	})
@@ -73,7 +73,7 @@ func TestInlineBytesOutliveTheirWorkerAndLeader(t *testing.T) {
 		must.OK(t, p.Resume())
 	}
 	cl = r.on(t, 1)
-	must.Eventually(t, "the workers have the log", func() bool { return inlineBytes(t, cl, "/scratch/log") == 0 })
+	eventually(t, "the workers have the log", func() bool { return inlineBytes(t, cl, "/scratch/log") == 0 })
 	r.awaitMoved(t, cl)
 	launch(t, writer)
 	r.awaitCopies(t, 3)

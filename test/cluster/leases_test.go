@@ -201,7 +201,7 @@ func (l *leasing) round(t *testing.T, name string, fault func(context.Context, *
 		return errors.Join(registers[kind].list(path), registers[kind].read(path))
 	}
 	quietSince, last := time.Now(), 0.0
-	must.Eventually(t, "opens need no call, also when the kernel has forgotten their names", func() bool {
+	eventually(t, "opens need no call, also when the kernel has forgotten their names", func() bool {
 		for kind := range leasedChanges {
 			must.OK(t, errors.Join(read(l.reader, kind), read(l.other, kind)))
 		}
@@ -218,7 +218,7 @@ func (l *leasing) round(t *testing.T, name string, fault func(context.Context, *
 		for _, m := range []*Process{l.reader, l.other} {
 			readers.Go(func() (err error) {
 				for err == nil && !done.Load() {
-					err = errors.Join(read(m, kind), wait.For(t.Context(), 5*time.Millisecond))
+					err = errors.Join(read(m, kind), wait.For(t.Context(), 25*time.Millisecond))
 				}
 				return err
 			})
@@ -271,7 +271,7 @@ func (g granted) holdForLeases(t *testing.T) {
 		must.OK(t, err)
 		return e
 	}
-	must.Eventually(t, "lookups need no call", func() bool {
+	eventually(t, "lookups need no call", func() bool {
 		before := lookupsAt(t, leader)
 		return lookUp(at) != nil && lookUp(g.name(t, "", "secret")) == nil && lookupsAt(t, leader) == before
 	})
@@ -279,7 +279,7 @@ func (g granted) holdForLeases(t *testing.T) {
 	if lookUp(g.name(t, "", "secret")) == nil {
 		t.Error("a directory stays hidden after its grant")
 	}
-	must.Eventually(t, "lookups need no call", func() bool {
+	eventually(t, "lookups need no call", func() bool {
 		before := lookupsAt(t, leader)
 		return lookUp(at) != nil && lookupsAt(t, leader) == before
 	})

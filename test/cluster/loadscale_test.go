@@ -54,7 +54,7 @@ func TestScale(t *testing.T) {
 			t.Cleanup(server.Close)
 			c := start(t, 3, 2, func(cfg *Config) { cfg.Cache = "8GiB" })
 			c.run(t, "ufs", "add", "/", "s3://bucket", "--ufs-opt", "endpoint="+server.URL, "--ufs-opt", "region=us-east-1", "--ufs-opt", "anonymous=true")
-			c.run(t, "status", "--wait", waitTimeout.String())
+			c.awaitServing(t)
 			cl, err := c.Client(t.Context(), nil)
 			must.OK(t, err)
 			defer cl.Close()

@@ -182,7 +182,7 @@ func TestLocksOfMountsThatFail(t *testing.T) {
 
 	must.OK(t, paused.Resume())
 	wantFenced(t, early)
-	must.Eventually(t, "the mount counts all lost locks", func() bool {
+	eventually(t, "the mount counts all lost locks", func() bool {
 		lost, _ := paused.Metric(t.Context(), "millrace_fuse_locks_lost_total")
 		return int(lost) == len(losers)
 	})
@@ -194,7 +194,7 @@ func TestLocksOfMountsThatFail(t *testing.T) {
 		wantError(t, l.Sync(), unix.EIO)
 		wantError(t, l.Close(), unix.EIO)
 	}
-	must.Eventually(t, "the commit by time is refused", func() bool {
+	eventually(t, "the commit by time is refused", func() bool {
 		text, _ := os.ReadFile(paused.LogFile())
 		return strings.Contains(string(text), "/scratch/log")
 	})
@@ -347,7 +347,7 @@ func TestLocksOutlastTheMasters(t *testing.T) {
 				must.OK(t, errors.Join(h.Pwrite([]byte("kept"), 0), h.lock(unix.LOCK_UN)))
 			}
 			takeOver(t, heirs, "kept", "next")
-			must.Eventually(t, "the calls that failed leave no lock", func() bool { return len(locksAt(t, n.on(t, 0), "/")) == 0 })
+			eventually(t, "the calls that failed leave no lock", func() bool { return len(locksAt(t, n.on(t, 0), "/")) == 0 })
 		})
 	}
 }
@@ -378,7 +378,7 @@ func TestRestoreEndsLocks(t *testing.T) {
 			if left := locksAt(t, n.on(t, 0), "/"); len(left) > 0 {
 				t.Errorf("the restore has left %+v", left)
 			}
-			n.run(t, "status", "--wait", waitTimeout.String())
+			n.awaitServing(t)
 			heirs := tryLocks(t, n.mountOn(t, 0).MountPoint, files, os.O_RDWR, nil)
 			for i, l := range losers {
 				wantError(t, l.Close(), unix.EIO)

@@ -30,8 +30,7 @@ func startSlow(t *testing.T, delay time.Duration) (c *Cluster, heal func() error
 		must.OK(t, os.WriteFile(filepath.Join(dir, fmt.Sprint(i)), make([]byte, 1024), 0o600))
 	}
 	c = start(t, 1, 1, func(cfg *Config) { cfg.Env = append(cfg.Env, "MILLRACE_MASTER_WORKER_TIMEOUT="+slowTimeout) })
-	c.run(t, "ufs", "add", "/d", "file://"+dir)
-	c.run(t, "status", "--wait", waitTimeout.String())
+	c.addUFS(t, "/d", "file://"+dir, nil)
 	c.run(t, "load", "/d")
 	heal, err := disk.SlowDeletes(t.Context(), c.Workers()[0].PID(), delay)
 	must.OK(t, err)

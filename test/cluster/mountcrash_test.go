@@ -91,7 +91,7 @@ func useRemovedReader(t *testing.T, dir, _ string) func() {
 func wantNothingOpen(t *testing.T, mount *Process) {
 	t.Helper()
 	for _, name := range []string{"open_files", "open_dirs", "writing_files", "locks"} {
-		must.Eventually(t, "the mount has no "+name, func() bool {
+		eventually(t, "the mount has no "+name, func() bool {
 			n, err := mount.Metric(t.Context(), "millrace_fuse_"+name)
 			return err == nil && n == 0
 		})
@@ -106,7 +106,7 @@ func TestCrashKeepsWhatIsOpen(t *testing.T) {
 		crashMount(t, o.mount)
 		crashMount(t, o.mount)
 		if testmode.Size(0, 1) > 0 {
-			must.Eventually(t, "it is remounted", func() bool { return remount(t, o.mount, o.mount.Program.Binary) == nil })
+			eventually(t, "it is remounted", func() bool { return remount(t, o.mount, o.mount.Program.Binary) == nil })
 			crashMount(t, o.mount)
 		}
 		check()

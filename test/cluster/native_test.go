@@ -62,12 +62,7 @@ func (n *native) begin(t *testing.T, options ...string) *native {
 
 func (n *native) bind(t *testing.T, at string, options ...string) {
 	t.Helper()
-	add := []string{"ufs", "add", at, "native:"}
-	for _, o := range options {
-		add = append(add, "--ufs-opt", o)
-	}
-	n.run(t, add...)
-	n.run(t, "status", "--wait", waitTimeout.String())
+	n.addUFS(t, at, "native:", nil, options...)
 }
 
 // mountOn starts a mount on the host of a worker.
@@ -85,9 +80,16 @@ func (n *native) mountOn(t *testing.T, worker int) *Process {
 func (n *native) segmentsWith(t *testing.T, data []byte) []string {
 	t.Helper()
 	var files []string
-	must.Eventually(t, "a segment has the file's bytes", func() bool { // those of a small write come later
+	var all bytes.Buffer
+	eventually(t, "a segment has the file's bytes", func() bool { // those of a small write come later
 		must.OK(t, filepath.WalkDir(n.segments, func(p string, _ fs.DirEntry, _ error) error {
-			if b, _ := os.ReadFile(p); bytes.Contains(b, data[:64]) { // others are deleted meanwhile
+			f, err := os.Open(p)
+			if err != nil {
+				return nil //nolint:nilerr // others are deleted meanwhile
+			}
+			defer f.Close()
+			all.Reset()
+			if _, _ = all.ReadFrom(f); bytes.Contains(all.Bytes(), data[:64]) {
 				files = append(files, p)
 			}
 			return nil
@@ -121,25 +123,17 @@ func openFile(t *testing.T, path string, flags int) *os.File {
 
 func wantBytes(t *testing.T, f io.ReaderAt, want []byte) {
 	t.Helper()
-	got, err := io.ReadAll(io.NewSectionReader(f, 0, 1<<40))
-	if err != nil || !bytes.Equal(got, want) {
-		t.Fatalf("read %d bytes %.20q (%v), want %d bytes %.20q", len(got), got, err, len(want), want)
-	}
+	must.OK(t, yields(fromStart(f), want))
 }
 
 func wantFile(t *testing.T, path string, want []byte) {
 	t.Helper()
-	f := openFile(t, path, os.O_RDONLY)
-	defer f.Close()
-	wantBytes(t, f, want)
+	must.OK(t, fileHas(path, want))
 }
 
 func wantPath(t *testing.T, cl *client.Client, path string, want []byte) {
 	t.Helper()
-	f, err := cl.Open(bounded(t), path)
-	must.OK(t, err)
-	defer f.Close()
-	wantBytes(t, f, want)
+	must.OK(t, pathHas(bounded(t), cl, path, want))
 }
 
 func wantError(t *testing.T, err, want error) {
@@ -170,7 +164,7 @@ func TestNativeOnTwoHosts(t *testing.T) {
 	n := prepareNative(t, 1, 2, func(cfg *Config) { cfg.MasterTOML = `ticket_ttl = "5s"` }).begin(t)
 	n.source(t, 0, 0, "write=through")
 	for _, at := range []string{"/quota", "/options", "/removed"} {
-		n.run(t, "ufs", "add", at, "native:")
+		n.addUFS(t, at, "native:", nil)
 	}
 	n.bind(t, "/single", "copies=1")
 	a, b := n.mountOn(t, 0).MountPoint, n.mountOn(t, 1).MountPoint

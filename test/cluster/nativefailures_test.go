@@ -116,20 +116,19 @@ func (c *checkpointers) files(t *testing.T) map[string][]byte {
 func (c *checkpointers) check(t *testing.T, other *client.Client) {
 	t.Helper()
 	files, ctx, dir := c.files(t), bounded(t), c.dir[strings.LastIndex(c.dir, "/scratch/"):]
-	wantFiles(t, files, func(name string) ([]byte, error) { return os.ReadFile(c.dir + name) })
-	wantFiles(t, files, func(name string) ([]byte, error) { return readPath(ctx, other, dir+name) })
+	wantFiles(t, files, func(name string, want []byte) error { return fileHas(c.dir+name, want) })
+	wantFiles(t, files, func(name string, want []byte) error { return pathHas(ctx, other, dir+name, want) })
 }
 
 // wantFiles reads several at a time.
-func wantFiles(t *testing.T, files map[string][]byte, read func(name string) ([]byte, error)) {
+func wantFiles(t *testing.T, files map[string][]byte, has func(name string, want []byte) error) {
 	t.Helper()
 	var all errgroup.Group
 	all.SetLimit(8)
 	for name, want := range files {
 		all.Go(func() error {
-			got, err := read(name)
-			if err != nil || !bytes.Equal(got, want) {
-				return errors.Join(err, fmt.Errorf("%s: read %d bytes %.20q, want %d bytes %.20q", name, len(got), got, len(want), want))
+			if err := has(name, want); err != nil {
+				return fmt.Errorf("%s: %w", name, err)
 			}
 			return nil
 		})
@@ -264,7 +263,7 @@ func TestNativeFencesAPausedWorker(t *testing.T) {
 // awaitExpiry waits until the only master has ended a session.
 func (n *native) awaitExpiry(t *testing.T) {
 	t.Helper()
-	must.Eventually(t, "a session expires", func() bool { return strings.Contains(n.Masters()[0].LogTail(), "a session has expired") })
+	eventually(t, "a session expires", func() bool { return strings.Contains(n.Masters()[0].LogTail(), "a session has expired") })
 }
 
 func TestNativeFreesWhatAKilledMountHadOpen(t *testing.T) {
@@ -310,7 +309,7 @@ func TestNativeWithoutAQuorum(t *testing.T) {
 	wantError(t, errs[1], unix.EIO)
 	wantError(t, errs[2], unix.EIO)
 	launch(t, gone[0])
-	n.run(t, "status", "--wait", waitTimeout.String())
+	n.awaitServing(t)
 	got, err := os.ReadFile(dir + "f") // the old leader may have had the commit in its log
 	if err != nil || !bytes.Equal(got, old) && !bytes.Equal(got, next) {
 		t.Errorf("the file has %d bytes of neither version: %v", len(got), err)
@@ -342,7 +341,7 @@ func TestNativeOnAFullDisk(t *testing.T) {
 		for i := range files {
 			must.OK(t, os.Remove(fmt.Sprint(dir, i)))
 		}
-		must.Eventually(t, "all segments are deleted", func() bool {
+		eventually(t, "all segments are deleted", func() bool {
 			left, err := filepath.Glob(n.segments + "/*/*.seg")
 			return err == nil && len(left) == 0
 		})
@@ -367,7 +366,7 @@ func TestNativeIsRestored(t *testing.T) {
 	must.OK(t, master.Wipe())
 	n.run(t, "masters", "--config", master.ConfigFile(), "restore", backup)
 	launch(t, master)
-	n.run(t, "status", "--wait", waitTimeout.String())
+	n.awaitServing(t)
 	_, err := os.ReadFile(dir + "f")
 	wantError(t, err, os.ErrNotExist)
 	before.check(t, n.on(t, 0))

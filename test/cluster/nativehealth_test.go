@@ -46,7 +46,7 @@ func TestMissingCopiesAreShownUntilADrainHasReplacedThem(t *testing.T) {
 	launch(t, spare)
 	n.run(t, "workers", "drain", victim.ID, "--wait", waitTimeout.String())
 	n.awaitOutput(t, victim.ID+`.* 0 +0 B `, "workers", "ls")
-	must.Eventually(t, "the file has three copies", func() bool {
+	eventually(t, "the file has three copies", func() bool {
 		var st struct {
 			Native *client.NativeStatus `json:"native"`
 		}

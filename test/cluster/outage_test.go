@@ -34,7 +34,7 @@ func startOutages(t *testing.T, mode string, hard bool) *outages {
 	}).begin(t), "/scratch"
 	if mode != "native" {
 		at = "/" + mode
-		n.run(t, "ufs", "add", at, "file://"+t.TempDir(), "--ufs-opt", "write="+mode)
+		n.addUFS(t, at, "file://"+t.TempDir(), nil, "write="+mode)
 	}
 	m := n.mountOn(t, 0)
 	return &outages{n, m, m.MountPoint + at + "/", n.mountOn(t, 0).MountPoint + at + "/"}
@@ -138,7 +138,7 @@ func TestWritesAndTruncationsThatTimeOut(t *testing.T) {
 			wantFile(t, o.other+"grown", slices.Concat([]byte("old,before,"), taken, []byte("after")))
 			wantFile(t, o.other+"cut", []byte("old,beafter"))
 			wantError(t, torn.Close(), unix.EIO)
-			must.Eventually(t, "the rewrite is kept", func() bool { return strings.Contains(o.run(t, "recovery", "ls"), "torn") })
+			eventually(t, "the rewrite is kept", func() bool { return strings.Contains(o.run(t, "recovery", "ls"), "torn") })
 			wantFile(t, o.other+"torn", []byte("old,"))
 		})
 	}
@@ -209,13 +209,13 @@ func TestAFileThatIsClosedWithoutItsWorkerIsKeptWhole(t *testing.T) {
 	must.OK(t, second(large.Write(rest)))
 	o.Workers()[0].Kill()
 	wantTimeouts(t, log.Close, state.Close, large.Close)
-	must.Eventually(t, "they are released", func() bool {
+	eventually(t, "they are released", func() bool {
 		n, err := o.mount.Metric(t.Context(), "millrace_fuse_writing_files")
 		return err == nil && n == 0
 	})
 	wantRefusal(t, remount(t, o.mount, o.mount.Program.Binary), "keep it for recovery")
 	must.OK(t, o.Workers()[0].Start())
-	must.Eventually(t, "all are kept", func() bool {
+	eventually(t, "all are kept", func() bool {
 		listed, _ := o.Run(t.Context(), "recovery", "ls")
 		return strings.Contains(listed, "/log") && strings.Contains(listed, "/state") && strings.Contains(listed, "/large")
 	})
@@ -224,7 +224,7 @@ func TestAFileThatIsClosedWithoutItsWorkerIsKeptWhole(t *testing.T) {
 	wantFile(t, o.other+"log", []byte("old,before,"))
 	wantFile(t, o.other+"state", []byte("before,"))
 	wantFile(t, o.other+"large", append([]byte("before,"), rest...))
-	must.Eventually(t, "it is remounted", func() bool { return remount(t, o.mount, o.mount.Program.Binary) == nil })
+	eventually(t, "it is remounted", func() bool { return remount(t, o.mount, o.mount.Program.Binary) == nil })
 }
 
 func TestALockStaysUntilItsLateCommit(t *testing.T) {
@@ -278,7 +278,7 @@ func TestHardMount(t *testing.T) {
 			for _, proceed := range starts {
 				proceed()
 			}
-			must.Eventually(t, "calls outlast their timeout", func() bool { return strings.Contains(o.mount.LogTail(), "still trying") })
+			eventually(t, "calls outlast their timeout", func() bool { return strings.Contains(o.mount.LogTail(), "still trying") })
 			var ended atomic.Int32
 			for _, cmd := range all[:2] {
 				must.OK(t, cmd.Process.Signal(unix.SIGTERM))
@@ -300,7 +300,7 @@ func TestAHardMountStopsInAnOutage(t *testing.T) {
 	cmd, proceed := o.job(t, `exec 3>&1 >f; printf a; echo >&3; read x; mkdir d`)
 	o.without(t, "master", func() {
 		proceed()
-		must.Eventually(t, "it waits", func() bool { return strings.Contains(o.mount.LogTail(), "still trying") })
+		eventually(t, "it waits", func() bool { return strings.Contains(o.mount.LogTail(), "still trying") })
 		must.OK(t, o.mount.Terminate(waitTimeout))
 		if cmd.Wait() == nil {
 			t.Error("the program has got no error")
@@ -333,7 +333,7 @@ func TestChangesOutliveTheSessionOfTheirMount(t *testing.T) {
 	must.Eventually(t, "they are busy", func() bool { return rounds.Load() > 100 })
 	heal, err := network.Isolate(t.Context(), "host-0")
 	must.OK(t, err)
-	must.Eventually(t, "the sessions of its mount and worker expire", func() bool {
+	eventually(t, "the sessions of its mount and worker expire", func() bool {
 		return strings.Count(r.Masters()[1].LogTail()+r.Masters()[2].LogTail(), "a session has expired") >= 2
 	})
 	over.Store(true)

@@ -47,11 +47,7 @@ func startDistant(t *testing.T) *distant {
 		}
 		return f
 	})
-	add := []string{"ufs", "add", "/", d.bucket.URI("")}
-	for key, value := range server.Options(t) {
-		add = append(add, "--ufs-opt", key+"="+strings.Replace(value, server.Endpoint, d.proxy.Endpoint, 1))
-	}
-	d.run(t, add...)
+	d.addUFS(t, "/", d.bucket.URI(""), server.Options(t), "endpoint="+d.proxy.Endpoint)
 	return d
 }
 

@@ -26,7 +26,7 @@ func TestReaderKeepsToHisGrants(t *testing.T) {
 		must.OK(t, os.WriteFile(source+p, content(p, size), 0o600))
 	}
 	c := start(t, 1, 1, func(cfg *Config) { cfg.Secure, cfg.LocalRoots = true, []string{source} })
-	c.run(t, "ufs", "add", "/", "file://"+source, "--ufs-opt", "ttl=1h")
+	c.addUFS(t, "/", "file://"+source, nil, "ttl=1h")
 	admin, err := c.Client(t.Context(), nil)
 	must.OK(t, err)
 	defer admin.Close()

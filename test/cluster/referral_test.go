@@ -75,7 +75,7 @@ func TestLoadedCopiesComeFromEachOther(t *testing.T) {
 	probed := c.sum(t, ufsBytes)
 	c.run(t, "load", "--replicas", "8", "/")
 	c.awaitCached(t, 8*modelSize)
-	must.Eventually(t, "five copies that the owner did not send", func() bool { return c.sum(t, referredBytes) == 5*modelSize })
+	eventually(t, "five copies that the owner did not send", func() bool { return c.sum(t, referredBytes) == 5*modelSize })
 	if n := c.sum(t, ufsBytes) - probed; n != modelSize {
 		t.Errorf("%v bytes came from the under-store, want %d", n, modelSize)
 	}

@@ -53,7 +53,7 @@ func eachRemount(t *testing.T, test func(*testing.T, *outages)) {
 		runApart(t, options, func(t *testing.T) {
 			n := prepareNative(t, 1, 1, func(cfg *Config) { cfg.Env = append(cfg.Env, "MILLRACE_FUSE_"+options) }).begin(t)
 			for _, mode := range []string{"back", "through"} {
-				n.run(t, "ufs", "add", "/"+mode, "file://"+t.TempDir(), "--ufs-opt", "write="+mode)
+				n.addUFS(t, "/"+mode, "file://"+t.TempDir(), nil, "write="+mode)
 			}
 			m, other := n.mountOn(t, 0), n.mountOn(t, 0)
 			for _, at := range []string{"scratch/", "back/", "through/"} {
@@ -101,7 +101,7 @@ func TestRemountIsRefusedWhileCallsWait(t *testing.T) {
 		wantTimeouts(t, f.Sync)
 		wantRefusal(t, remount(t, o.mount, o.mount.Program.Binary), "/scratch/f")
 	})
-	must.Eventually(t, "it is remounted", func() bool { return remount(t, o.mount, o.mount.Program.Binary) == nil })
+	eventually(t, "it is remounted", func() bool { return remount(t, o.mount, o.mount.Program.Binary) == nil })
 	must.OK(t, errors.Join(second(f.WriteString("after")), f.Close()))
 	wantFile(t, o.other+"f", []byte("old,before,after"))
 }

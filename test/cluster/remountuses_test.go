@@ -1,11 +1,8 @@
 package cluster
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
-	"io"
-	"math"
 	"os"
 	"testing"
 
@@ -37,8 +34,8 @@ func beginUses(t *testing.T, dir, other string, uses ...use) (check func()) {
 
 func wantOpen(t *testing.T, f *os.File, want []byte) {
 	t.Helper()
-	if got, err := io.ReadAll(io.NewSectionReader(f, 0, math.MaxInt64)); err != nil || !bytes.Equal(got, want) {
-		t.Errorf("%s has %d bytes, which are not the %d written: %v", f.Name(), len(got), len(want), err)
+	if err := yields(fromStart(f), want); err != nil {
+		t.Errorf("%s: %v", f.Name(), err)
 	}
 }
 

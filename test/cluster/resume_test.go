@@ -28,8 +28,8 @@ func TestUploadsWaitForAnOperatorAfterARestore(t *testing.T) {
 	n.run(t, "masters", "--config", master.ConfigFile(), "restore", backup)
 	launch(t, master)
 	launch(t, n.Workers()[0])
-	n.run(t, "status", "--wait", waitTimeout.String())
-	must.Eventually(t, "the status says how to go on", func() bool { return strings.Contains(n.run(t, "status"), "flush --resume") })
+	n.awaitServing(t)
+	eventually(t, "the status says how to go on", func() bool { return strings.Contains(n.run(t, "status"), "flush --resume") })
 	_, err := n.Run(bounded(t), "flush", "--timeout", "3s")
 	if err == nil || !strings.Contains(err.Error(), "flush --resume") {
 		t.Errorf("a flush without --resume: %v", err)

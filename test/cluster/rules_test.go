@@ -28,8 +28,7 @@ func TestPinsOutlastScansAndMasters(t *testing.T) {
 		names = append(names, name)
 	}
 	c := start(t, 1, 1, func(cfg *Config) { cfg.Cache = "8MiB" })
-	c.run(t, "ufs", "add", "/", "file://"+dir)
-	c.run(t, "status", "--wait", waitTimeout.String())
+	c.addUFS(t, "/", "file://"+dir, nil)
 	c.run(t, "pin", "/hot")
 	c.run(t, "load", "/hot")
 	cl, err := c.Client(t.Context(), func(cfg *client.Config) { cfg.ShortCircuit = false })

@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"os"
 	"path/filepath"
 	"slices"
@@ -76,13 +75,8 @@ func (r *replicated) keepReading(t *testing.T, cl *client.Client) (rounds, stop 
 		for ; ctx.Err() == nil; passes.Add(1) {
 			_, _ = cl.Free(failed, "/scratch") // workers that are down make it fail, after the others have done it
 			for path, want := range r.files {
-				f, err := cl.Open(failed, path)
-				if err != nil {
-					return err
-				}
-				got, err := io.ReadAll(io.NewSectionReader(f, 0, f.Size()))
-				if err = errors.Join(err, f.Close()); err != nil || !slices.Equal(got, want) {
-					return errors.Join(err, fmt.Errorf("%s is not read right", path))
+				if err := pathHas(failed, cl, path, want); err != nil {
+					return fmt.Errorf("%s: %w", path, err)
 				}
 				reads.Add(1)
 				pace.Step(ctx)
@@ -217,12 +211,12 @@ func TestShardsComeWithAge(t *testing.T) {
 
 	drain := func(p *Process) {
 		r.run(t, "workers", "drain", "--wait", waitTimeout.String(), r.id(t, p))
-		must.Eventually(t, "its disk is empty", func() bool { return r.stored(t, p) == 0 })
+		eventually(t, "its disk is empty", func() bool { return r.stored(t, p) == 0 })
 	}
 	drain(r.Workers()[6])
 	r.awaitShards(t)
 	drain(r.Workers()[5])
-	must.Eventually(t, "nothing is encoded", func() bool { return r.metric(t, "encoded_bytes") == 0 })
+	eventually(t, "nothing is encoded", func() bool { return r.metric(t, "encoded_bytes") == 0 })
 	r.awaitCopies(t, 3)
 	r.verifyWithout(t, r.Workers()[:2]...)
 }
@@ -275,7 +269,7 @@ func TestShardsAndBackups(t *testing.T) {
 		must.OK(t, master.Wipe())
 		r.run(t, "masters", "--config", master.ConfigFile(), "restore", backup)
 		launch(t, master)
-		r.run(t, "status", "--wait", waitTimeout.String())
+		r.awaitServing(t)
 		r.verify(t)
 	}
 	r.fill(t, "d")
@@ -284,11 +278,11 @@ func TestShardsAndBackups(t *testing.T) {
 	r.encode(t)
 	r.run(t, "masters", "backup", after)
 	r.run(t, "rm", "-r", "/scratch/d")
-	must.Eventually(t, "the segments are freed", func() bool { return r.metric(t, "live_bytes") == 0 })
+	eventually(t, "the segments are freed", func() bool { return r.metric(t, "live_bytes") == 0 })
 	restore(after)
 	restore(before)
 
-	must.Eventually(t, "all workers are back", func() bool {
+	eventually(t, "all workers are back", func() bool {
 		_, summary := r.fsck(t, "--quick")
 		return summary.Found[client.FsckUnchecked] == 0
 	})

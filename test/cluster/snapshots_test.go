@@ -99,7 +99,7 @@ func TestSnapshotsShowOneInstant(t *testing.T) {
 			t.Fatalf("%s has the counters %d and %d after %d, and %d files (%v)", path, a, z, least, u.Files, err)
 		}
 	}
-	n.run(t, "status", "--wait", waitTimeout.String()) // a master that has just started has heard of no worker
+	n.awaitServing(t) // a master that has just started has heard of no worker
 	n.run(t, "fsck")
 }
 

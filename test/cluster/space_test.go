@@ -34,7 +34,7 @@ func TestWritersGetAllSpaceThatDfShows(t *testing.T) {
 	}
 	dir := r.mountOn(t, 0).MountPoint + "/scratch"
 	var promised int64
-	must.Eventually(t, "df shows the new disks", func() bool { promised = available(t, dir); return promised < 6<<25 })
+	eventually(t, "df shows the new disks", func() bool { promised = available(t, dir); return promised < 6<<25 })
 	// A worker counts as full with 2 MiB left.
 	data, f := content("large", promised-8<<20), openFile(t, dir+"/large", os.O_WRONLY|os.O_CREATE)
 	must.OK(t, errors.Join(second(f.Write(data)), f.Close()))

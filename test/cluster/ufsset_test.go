@@ -3,11 +3,9 @@ package cluster
 import (
 	"context"
 	"fmt"
-	"maps"
 	"net/http"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -45,13 +43,7 @@ func TestOptionsChangeUnderReaders(t *testing.T) {
 	must.OK(t, os.WriteFile(moved, keys, 0o600))
 
 	c := start(t, 3, 2, noHedges)
-	add := []string{"ufs", "add", "/", bucket.URI("")}
-	options["endpoint"] = was.Endpoint
-	for _, key := range slices.Sorted(maps.Keys(options)) {
-		add = append(add, "--ufs-opt", key+"="+options[key])
-	}
-	c.run(t, add...)
-	c.run(t, "status", "--wait", waitTimeout.String())
+	c.addUFS(t, "/", bucket.URI(""), options, "endpoint="+was.Endpoint)
 	cl, err := c.Client(t.Context(), func(cfg *client.Config) { cfg.ShortCircuit = false })
 	must.OK(t, err)
 	t.Cleanup(func() { _ = cl.Close() })

@@ -34,12 +34,7 @@ type uploading struct {
 func (n *native) bindBack(t *testing.T, uri string, options map[string]string, copies string) *uploading {
 	t.Helper()
 	must.OK(t, n.Start(bounded(t)))
-	add := []string{"ufs", "add", "/back", uri, "--ufs-opt", "write=back", "--ufs-opt", "copies=" + copies}
-	for key, value := range options {
-		add = append(add, "--ufs-opt", key+"="+value)
-	}
-	n.run(t, add...)
-	n.run(t, "status", "--wait", waitTimeout.String())
+	n.addUFS(t, "/back", uri, options, "write=back", "copies="+copies)
 	return &uploading{native: n, cl: n.on(t, 0)}
 }
 

@@ -113,7 +113,7 @@ func TestPendingChangesOutlastAllProcesses(t *testing.T) {
 		return testenv.Fault{Modify: func(*http.Response) { <-r.Context().Done() }}
 	})
 	u.write(t, "d/small", client.WriteOptions{}, files["d/small"])
-	must.Eventually(t, "an object is stored whose upload has no answer", func() bool { return unanswered.Load() > 0 && u.get(t, "d/small") != nil })
+	eventually(t, "an object is stored whose upload has no answer", func() bool { return unanswered.Load() > 0 && u.get(t, "d/small") != nil })
 	all := slices.Concat(u.Masters(), u.Workers())
 	for _, p := range all {
 		p.Kill()

@@ -145,7 +145,7 @@ func TestWriteRequestsThatComeLate(t *testing.T) {
 func TestWriteOverASlowLinkTakesBoundedMemory(t *testing.T) {
 	t.Parallel()
 	const size, most, bytesASecond = 256 << 20, 128 << 20, 64 << 20
-	w := startWriting(t, 1)
+	w := start(t, 1, 1, func(cfg *Config) { roomForDrafts(cfg); cfg.Env = []string{"GOGC=100"} }).bindBucket(t)
 	mount := w.mount(t)
 	var link sync.Mutex
 	w.proxy.Inject(func(r *http.Request, _ string) testenv.Fault {

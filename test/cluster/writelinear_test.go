@@ -134,7 +134,7 @@ func linearizable(history []porcupine.Operation) bool {
 func TestWritesAreLinearizable(t *testing.T) {
 	t.Parallel()
 	w, dir := startWriting(t, 2), t.TempDir()
-	w.run(t, "ufs", "add", "/local", "file://"+dir, "--ufs-opt", "write=through")
+	w.addUFS(t, "/local", "file://"+dir, nil, "write=through")
 	// Amazon's S3 checks a condition and changes the object in one step. The server of
 	// the tests takes two, so it gets one request at a time.
 	var server sync.Mutex

@@ -124,8 +124,7 @@ func TestRecoveryOutlastsTheBinding(t *testing.T) {
 	t.Parallel()
 	c, dir := start(t, 1, 1, roomForDrafts), t.TempDir()
 	bind := func(dir string) {
-		c.run(t, "ufs", "add", "/out", "file://"+dir, "--ufs-opt", "write=through")
-		c.run(t, "status", "--wait", waitTimeout.String())
+		c.addUFS(t, "/out", "file://"+dir, nil, "write=through")
 	}
 	bind(t.TempDir())
 	w := &writing{Cluster: c}

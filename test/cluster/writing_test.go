@@ -46,14 +46,7 @@ func (c *Cluster) bindBucket(t *testing.T) *writing {
 	t.Helper()
 	server := testenv.StartS3(t)
 	w := &writing{Cluster: c, bucket: server.Bucket(t, "data"), proxy: testenv.Proxy(t, server.Endpoint)}
-	options := server.Options(t)
-	options["endpoint"], options["write"] = w.proxy.Endpoint, "through"
-	add := []string{"ufs", "add", "/", w.bucket.URI("")}
-	for key, value := range options {
-		add = append(add, "--ufs-opt", key+"="+value)
-	}
-	c.run(t, add...)
-	c.run(t, "status", "--wait", waitTimeout.String())
+	c.addUFS(t, "/", w.bucket.URI(""), server.Options(t), "endpoint="+w.proxy.Endpoint, "write=through")
 	return w
 }
 
@@ -95,7 +88,8 @@ func (w *writing) object(ctx context.Context, path string) ([]byte, error) {
 		return nil, err
 	}
 	defer out.Body.Close()
-	return io.ReadAll(out.Body)
+	data := make([]byte, *out.ContentLength)
+	return data, second(io.ReadFull(out.Body, data))
 }
 
 // holds checks an object byte by byte; with nil, that there is none.
