@@ -51,9 +51,7 @@ func wantLook(t *testing.T, p, want string) {
 	}
 }
 
-func TestOtherBindingsSeeLinksModesAndTimes(t *testing.T) {
-	t.Parallel()
-	u := prepareNative(t, 1, 1, nil).overBucket(t, "1")
+func otherBindingsSeeLinksModesAndTimes(t *testing.T, u *uploading) {
 	m, data, then := u.mountOn(t, 0), []byte("weights"), time.Unix(1e9, 0)
 	modes := []string{"read-only", "through", "back"}
 	for _, mode := range modes {
@@ -104,9 +102,7 @@ func TestOtherBindingsSeeLinksModesAndTimes(t *testing.T) {
 }
 
 // `up` gives up its last flush only if that has a cause, so one that waits for the index must have it.
-func TestFlushSaysWhyTheIndexIsNotSaved(t *testing.T) {
-	t.Parallel()
-	u := prepareNative(t, 1, 1, nil).overBucket(t, "1")
+func flushSaysWhyTheIndexIsNotSaved(t *testing.T, u *uploading) {
 	u.proxy.Inject(func(r *http.Request, _ string) testenv.Fault {
 		return testenv.Fault{Disconnect: r.Method == http.MethodPut && strings.HasSuffix(r.URL.Path, indexObject)}
 	})
@@ -121,9 +117,7 @@ func TestFlushSaysWhyTheIndexIsNotSaved(t *testing.T) {
 	}
 }
 
-func TestJobsUseTheIndex(t *testing.T) {
-	t.Parallel()
-	u := prepareNative(t, 1, 1, nil).overBucket(t, "1")
+func jobsUseTheIndex(t *testing.T, u *uploading) {
 	m, data, then := u.mountOn(t, 0), []byte("weights"), time.Unix(1e9, 0)
 	blob := in(m, "back/blobs/f")
 	must.OK(t, errors.Join(os.Mkdir(in(m, "back/blobs"), 0o750), os.WriteFile(blob, data, 0o600), unix.Setxattr(blob, "user.a", data, 0),
@@ -192,9 +186,7 @@ func TestImportedLinksLeaveNoGrant(t *testing.T) {
 	u.arrives(t, map[string][]byte{"secret/f": files[0]})
 }
 
-func TestWritersMeetWhatOthersHaveStored(t *testing.T) {
-	t.Parallel()
-	u := prepareNative(t, 1, 1, nil).overBucket(t, "1")
+func writersMeetWhatOthersHaveStored(t *testing.T, u *uploading) {
 	theirs := map[string]string{"mtime": "1500000000", "uid": "c0ffee", "xattr": "%7B%22user.label%22%3A%22Y2F0%22%7D"}
 	u.putWithMetadata(t, "labeled", "rows", theirs)
 	u.objects(t, 10, "replaced", "removed")

@@ -16,9 +16,7 @@ func (u *uploading) tagOf(t *testing.T, key string) string {
 	return e.Tag
 }
 
-func TestWritersByPathUnderWriteBack(t *testing.T) {
-	t.Parallel()
-	u := prepareNative(t, 1, 1, roomForDrafts).overBucket(t, "1")
+func writersByPathUnderWriteBack(t *testing.T, u *uploading) {
 	for _, key := range []string{"d/kept", "d/log", "d/tagged", "d/raced"} {
 		u.put(t, key, []byte("old"))
 	}

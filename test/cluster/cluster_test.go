@@ -3,17 +3,14 @@ package cluster
 import (
 	"bytes"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"os"
 	"path"
-	"testing"
 
 	"millrace/bench/rig"
 	"millrace/client"
-	"millrace/internal/must"
 )
 
 func content(name string, size int64) []byte {
@@ -73,30 +70,4 @@ func fileHas(path string, want []byte) error {
 		return err
 	}
 	return errors.Join(yields(f, want), f.Close())
-}
-
-// TestCluster starts three masters and two workers, reads, and stops them all.
-func TestCluster(t *testing.T) {
-	t.Parallel()
-	c := start(t, 3, 2, nil)
-	files := c.source(t, 8, 300<<10)
-	cl, err := c.Client(t.Context(), nil)
-	must.OK(t, err)
-	defer cl.Close()
-	for name, size := range files {
-		must.OK(t, readWhole(t.Context(), cl, name, size))
-	}
-	var st struct {
-		Leader  string `json:"leader"`
-		Masters []struct {
-			ID string `json:"id"`
-		} `json:"masters"`
-	}
-	must.OK(t, json.Unmarshal([]byte(c.run(t, "status", "--wait", waitTimeout.String(), "-o", "json")), &st))
-	if len(st.Masters) != 3 || st.Leader != c.leader(t).Name {
-		t.Errorf("status = %+v", st)
-	}
-	for _, p := range append(c.Workers(), c.Masters()...) {
-		must.OK(t, p.Terminate(waitTimeout))
-	}
 }

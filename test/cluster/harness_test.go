@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -33,7 +34,12 @@ type (
 	Process = harness.Process
 
 	// Cluster adds what fails a test instead of returning an error.
-	Cluster struct{ *harness.Cluster }
+	Cluster struct {
+		*harness.Cluster
+
+		server  *testenv.S3 // of its buckets; nil before the first
+		buckets int
+	}
 )
 
 func TestMain(m *testing.M) {
@@ -48,6 +54,8 @@ func buildAndRun(m *testing.M) int {
 		if err := os.Setenv("GOGC", "400"); err != nil {
 			panic(err)
 		}
+		// The runtime of each would also wake every 20 µs after any event. They inherit this slack; with cgo it is refused.
+		_, _, _ = syscall.AllThreadsSyscall(syscall.SYS_PRCTL, syscall.PR_SET_TIMERSLACK, uintptr(time.Millisecond), 0)
 		return m.Run()
 	})
 }
@@ -85,7 +93,7 @@ func prepare(t *testing.T, masters, workers int, change func(*Config)) *Cluster 
 	c, err := harness.New(cfg)
 	must.OK(t, err)
 	c.EndWith(t)
-	return &Cluster{c}
+	return &Cluster{Cluster: c}
 }
 
 // prepareOnHosts is prepare with a host for each process. It needs ranApart.

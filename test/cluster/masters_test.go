@@ -20,7 +20,7 @@ func stores(t *testing.T) [2]string {
 }
 
 // TestReadsNeedNoMaster: with every master frozen, open files are read, and
-// known ones opened and read, before their freshness ends.
+// known ones opened and read, before their freshness ends. Then all stop cleanly.
 func TestReadsNeedNoMaster(t *testing.T) {
 	t.Parallel()
 	c := start(t, 3, 2, nil)
@@ -36,6 +36,16 @@ func TestReadsNeedNoMaster(t *testing.T) {
 		t.Cleanup(func() { _ = f.Close() })
 		open = append(open, f)
 	}
+	var st struct {
+		Leader  string `json:"leader"`
+		Masters []struct {
+			ID string `json:"id"`
+		} `json:"masters"`
+	}
+	must.OK(t, json.Unmarshal([]byte(c.run(t, "status", "--wait", waitTimeout.String(), "-o", "json")), &st))
+	if len(st.Masters) != 3 || st.Leader != c.leader(t).Name {
+		t.Errorf("status = %+v", st)
+	}
 	for _, m := range c.Masters() {
 		must.OK(t, m.Pause())
 	}
@@ -50,6 +60,9 @@ func TestReadsNeedNoMaster(t *testing.T) {
 	}
 	_, err = cl.Stat(bounded(t), "/", client.StatOptions{})
 	must.OK(t, err)
+	for _, p := range append(c.Workers(), c.Masters()...) {
+		must.OK(t, p.Terminate(waitTimeout))
+	}
 }
 
 // TestLeaderIsKilled kills the leader three times under load: nobody sees an

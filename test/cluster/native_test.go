@@ -80,7 +80,7 @@ func (n *native) mountOn(t *testing.T, worker int) *Process {
 func (n *native) segmentsWith(t *testing.T, data []byte) []string {
 	t.Helper()
 	var files []string
-	var all bytes.Buffer
+	piece := make([]byte, 1<<20)
 	eventually(t, "a segment has the file's bytes", func() bool { // those of a small write come later
 		must.OK(t, filepath.WalkDir(n.segments, func(p string, _ fs.DirEntry, _ error) error {
 			f, err := os.Open(p)
@@ -88,9 +88,11 @@ func (n *native) segmentsWith(t *testing.T, data []byte) []string {
 				return nil //nolint:nilerr // others are deleted meanwhile
 			}
 			defer f.Close()
-			all.Reset()
-			if _, _ = all.ReadFrom(f); bytes.Contains(all.Bytes(), data[:64]) {
-				files = append(files, p)
+			for at, n := int64(0), len(piece); n == len(piece); at += int64(n - 64) {
+				if n, _ = f.ReadAt(piece, at); bytes.Contains(piece[:n], data[:64]) {
+					files = append(files, p)
+					break
+				}
 			}
 			return nil
 		}))
@@ -169,18 +171,28 @@ func TestNativeOnTwoHosts(t *testing.T) {
 	n.bind(t, "/single", "copies=1")
 	a, b := n.mountOn(t, 0).MountPoint, n.mountOn(t, 1).MountPoint
 	check := n.removeOpenFiles(t, a+"/removed/", b+"/removed/") // they are purged while the cases run
-	for name, test := range map[string]func(*testing.T, twoHosts){
-		"close-to-open": opensSeeCloses, "log": hostsAppendToOneLog, "ranges": hostsWriteOneFile, "programs": programsTakeTurns,
-		"borders": storesStayApart, "quota": quotasAreEnforced, "options": optionsGuardData, "sdk": sdkWritesNativeFiles,
-		"versions": readersSeeWholeVersions, "edits": editsAreNotCached, "holes": holesAreNotCached, "allocation": allocationsCountOnce,
-		"moves": movedDirectoriesLoseTheirPaths,
-	} {
-		t.Run(name, func(t *testing.T) {
-			dir := "/scratch/" + name + "/"
-			must.OK(t, os.Mkdir(a+dir, 0o755))
-			test(t, twoHosts{n, dir, a + dir, b + dir, a})
-		})
+	run := func(t *testing.T, parallel bool, cases map[string]func(*testing.T, twoHosts)) {
+		t.Helper()
+		for name, test := range cases {
+			t.Run(name, func(t *testing.T) {
+				dir := "/scratch/" + name + "/"
+				if must.OK(t, os.Mkdir(a+dir, 0o755)); parallel {
+					t.Parallel()
+				}
+				test(t, twoHosts{n, dir, a + dir, b + dir, a})
+			})
+		}
 	}
+	run(t, false, map[string]func(*testing.T, twoHosts){ // these count what is cached, or use the under-stores of others
+		"borders": storesStayApart, "edits": editsAreNotCached, "holes": holesAreNotCached, "moves": movedDirectoriesLoseTheirPaths,
+	})
+	t.Run("together", func(t *testing.T) {
+		run(t, true, map[string]func(*testing.T, twoHosts){
+			"close-to-open": opensSeeCloses, "log": hostsAppendToOneLog, "ranges": hostsWriteOneFile, "programs": programsTakeTurns,
+			"quota": quotasAreEnforced, "options": optionsGuardData, "sdk": sdkWritesNativeFiles, "versions": readersSeeWholeVersions,
+			"allocation": allocationsCountOnce, "snapshot": openFilesOutlastASnapshot,
+		})
+	})
 	t.Run("removed", check)
 }
 

@@ -139,20 +139,17 @@ func TestRemovingTheLastUserFreesTheDisk(t *testing.T) {
 }
 
 // A log that two hosts have open goes on across a snapshot, which gives it a new content.
-func TestOpenFilesOutlastASnapshot(t *testing.T) {
-	t.Parallel()
-	n := prepareNative(t, 1, 2, nil).begin(t)
-	a, b := n.mountOn(t, 0).MountPoint+"/scratch/", n.mountOn(t, 1).MountPoint+"/scratch/"
-	log := openFile(t, a+"log", os.O_RDWR|os.O_CREATE|os.O_APPEND)
+func openFilesOutlastASnapshot(t *testing.T, h twoHosts) {
+	log := openFile(t, h.a+"log", os.O_RDWR|os.O_CREATE|os.O_APPEND)
 	add := func(text string) { must.OK(t, errors.Join(second(log.WriteString(text)), log.Sync())) }
 	add("one ")
-	tail := openFile(t, b+"log", os.O_RDONLY)
-	n.run(t, "snapshot", "create", "/scratch/log", "/scratch/kept")
+	tail := openFile(t, h.b+"log", os.O_RDONLY)
+	h.run(t, "snapshot", "create", h.dir+"log", h.dir+"kept")
 	add("two")
 	must.Eventually(t, "the reader follows", func() bool { info, err := tail.Stat(); return err == nil && info.Size() == 7 })
 	wantBytes(t, tail, []byte("one two"))
 	wantBytes(t, log, []byte("one two"))
-	wantFile(t, b+"kept", []byte("one "))
+	wantFile(t, h.b+"kept", []byte("one "))
 }
 
 func TestSchedulesOfSnapshots(t *testing.T) {

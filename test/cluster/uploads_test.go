@@ -33,16 +33,18 @@ type uploading struct {
 
 func (n *native) bindBack(t *testing.T, uri string, options map[string]string, copies string) *uploading {
 	t.Helper()
-	must.OK(t, n.Start(bounded(t)))
+	if !n.Masters()[0].Running() {
+		must.OK(t, n.Start(bounded(t)))
+	}
 	n.addUFS(t, "/back", uri, options, "write=back", "copies="+copies)
 	return &uploading{native: n, cl: n.on(t, 0)}
 }
 
 func (n *native) overBucket(t *testing.T, copies string) *uploading {
 	t.Helper()
-	server := testenv.StartS3(t)
-	n.bucket, n.proxy = server.Bucket(t, "data"), testenv.Proxy(t, server.Endpoint)
-	options := server.Options(t)
+	w := n.newBucket(t)
+	n.bucket, n.proxy = w.bucket, w.proxy
+	options := n.server.Options(t)
 	options["endpoint"] = n.proxy.Endpoint
 	u := n.bindBack(t, n.bucket.URI(""), options, copies)
 	u.put = func(t *testing.T, key string, data []byte) { t.Helper(); n.bucket.Put(t, key, data) }
@@ -162,6 +164,15 @@ func (u *uploading) rename(t *testing.T, from, to string) {
 func (u *uploading) keepPending() {
 	u.proxy.Inject(func(r *http.Request, _ string) testenv.Fault {
 		return testenv.Fault{Disconnect: isPart(r) || isCommit(r)}
+	})
+}
+
+func TestWriteBackOfOneHost(t *testing.T) {
+	t.Parallel()
+	n := prepareNative(t, 1, 1, roomForDrafts)
+	inTurn(t, n.Cluster, func(t *testing.T) *uploading { return n.overBucket(t, "1") }, map[string]func(*testing.T, *uploading){
+		"bindings": otherBindingsSeeLinksModesAndTimes, "flush": flushSaysWhyTheIndexIsNotSaved, "jobs": jobsUseTheIndex,
+		"others": writersMeetWhatOthersHaveStored, "paths": writersByPathUnderWriteBack, "operations": operationsOnWriteBack,
 	})
 }
 

@@ -204,9 +204,7 @@ func TestWriteBackGrants(t *testing.T) {
 }
 
 // Jobs, pins and removals of the under-store see the files that only the tree has.
-func TestOperationsOnWriteBack(t *testing.T) {
-	t.Parallel()
-	u := prepareNative(t, 1, 1, nil).overBucket(t, "1")
+func operationsOnWriteBack(t *testing.T, u *uploading) {
 	files := map[string][]byte{"d/object": u.objects(t, onePut, "d/object", "d/removed")[0], "d/removed": nil, "d/pending": content("p", ownSegment)}
 	u.proxy.Inject(func(r *http.Request, _ string) testenv.Fault {
 		if r.Method == http.MethodPut && strings.HasSuffix(r.URL.Path, "/pending") {

@@ -29,9 +29,7 @@ func answer(status int, code string) func(*http.Request) testenv.Fault {
 
 func loseAnswer(*http.Request) testenv.Fault { return testenv.Fault{LoseAnswer: true} }
 
-func TestWritesSurviveFaultsOfS3(t *testing.T) {
-	t.Parallel()
-	w := startWriting(t, 1)
+func writesSurviveFaultsOfS3(t *testing.T, w *writing) {
 	cl, old := w.on(t, 0), []byte("old")
 	busy, conflict, changed := answer(503, "SlowDown"), answer(409, "ConditionalRequestConflict"), answer(412, "PreconditionFailed")
 	for name, c := range map[string]struct {
@@ -68,9 +66,7 @@ func TestWritesSurviveFaultsOfS3(t *testing.T) {
 	}
 }
 
-func TestWritesThatS3Refuses(t *testing.T) {
-	t.Parallel()
-	w := startWriting(t, 1)
+func writesThatS3Refuses(t *testing.T, w *writing) {
 	cl, old := w.on(t, 0), []byte("old")
 	w.bucket.Put(t, "model", old)
 	for _, c := range []struct {
@@ -104,9 +100,7 @@ func TestWritesThatS3Refuses(t *testing.T) {
 
 // A request is kept in the network while its sender repeats it and another version is
 // written. When it reaches the server at last, it must change nothing.
-func TestWriteRequestsThatComeLate(t *testing.T) {
-	t.Parallel()
-	w := startWriting(t, 1)
+func writeRequestsThatComeLate(t *testing.T, w *writing) {
 	cl := w.on(t, 0)
 	put := func(path string) error { return writeWhole(bounded(t), cl, path, []byte("second")) }
 	for _, path := range []string{"/replace", "/remove", "/rename", "/source"} {

@@ -131,9 +131,8 @@ func linearizable(history []porcupine.Operation) bool {
 	return porcupine.CheckOperationsTimeout(oneName(), history, waitTimeout) == porcupine.Ok
 }
 
-func TestWritesAreLinearizable(t *testing.T) {
-	t.Parallel()
-	w, dir := startWriting(t, 2), t.TempDir()
+func writesAreLinearizable(t *testing.T, w *writing) {
+	dir := t.TempDir()
 	w.addUFS(t, "/local", "file://"+dir, nil, "write=through")
 	// Amazon's S3 checks a condition and changes the object in one step. The server of
 	// the tests takes two, so it gets one request at a time.

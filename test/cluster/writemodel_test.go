@@ -14,11 +14,9 @@ import (
 	"millrace/internal/testmode"
 )
 
-// TestWriterAgainstAModel changes a file around the ends of its chunks and parts, also
+// writerAgainstAModel changes a file around the ends of its chunks and parts, also
 // while those are on their way.
-func TestWriterAgainstAModel(t *testing.T) {
-	t.Parallel()
-	w := startWriting(t, 1)
+func writerAgainstAModel(t *testing.T, w *writing) {
 	cl, rnd, source := w.on(t, 0), testmode.Rand(t), rand.NewChaCha8([32]byte{})
 	noise := func(n int) []byte {
 		p := make([]byte, n)
@@ -61,9 +59,7 @@ func TestWriterAgainstAModel(t *testing.T) {
 	w.leavesNoUpload(t)
 }
 
-func TestAppendSendsTheLastPartAlone(t *testing.T) {
-	t.Parallel()
-	w := startWriting(t, 1)
+func appendSendsTheLastPartAlone(t *testing.T, w *writing) {
 	cl, old := w.on(t, 0), bytes.Repeat([]byte("abc"), 11<<20)
 	w.bucket.Put(t, "log", old)
 	var sent atomic.Int64

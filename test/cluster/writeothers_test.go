@@ -17,9 +17,7 @@ import (
 	"millrace/test/harness"
 )
 
-func TestWritesOfTwoHosts(t *testing.T) {
-	t.Parallel()
-	w := startWriting(t, 2)
+func lastCloseWins(t *testing.T, w *writing) {
 	here, there := w.on(t, 0), w.on(t, 1)
 	for _, size := range []int64{onePut, inParts} {
 		early, late := content("early", size+7), content("model", size)
@@ -41,9 +39,7 @@ func TestWritesOfTwoHosts(t *testing.T) {
 }
 
 // Somebody else replaces the object at the last moment: while the commit is on its way.
-func TestWriteMeetsAnOutsider(t *testing.T) {
-	t.Parallel()
-	w := startWriting(t, 1)
+func writeMeetsAnOutsider(t *testing.T, w *writing) {
 	cl, ours, theirs := w.on(t, 0), []byte("ours"), []byte("theirs")
 	for name, c := range map[string]struct {
 		before  int64
@@ -80,10 +76,8 @@ func TestWriteMeetsAnOutsider(t *testing.T) {
 	}
 }
 
-func TestWriteUnderOpenReaders(t *testing.T) {
-	t.Parallel()
+func writeUnderOpenReaders(t *testing.T, w *writing) {
 	const size, piece = 24 << 20, 1 << 20
-	w := startWriting(t, 2)
 	cl, mount, old := w.on(t, 0), w.mount(t), content("old", size)
 	w.bucket.Put(t, "cold", old)
 	must.OK(t, writeWhole(bounded(t), cl, "/cached", old))

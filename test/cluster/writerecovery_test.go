@@ -140,9 +140,7 @@ func TestRecoveryOutlastsTheBinding(t *testing.T) {
 }
 
 // The outage lasts for more requests than the store makes attempts by itself.
-func TestWritesWaitForS3(t *testing.T) {
-	t.Parallel()
-	w := startWriting(t, 1)
+func writesWaitForS3(t *testing.T, w *writing) {
 	var all errgroup.Group
 	cl, files := w.on(t, 0), map[string][]byte{"/small": content("small", onePut), "/large": content("large", inParts)}
 	root, err := cl.Stat(t.Context(), "/", client.StatOptions{})
@@ -160,9 +158,7 @@ func TestWritesWaitForS3(t *testing.T) {
 	}
 }
 
-func TestAppendsOfTwoMountsAllArrive(t *testing.T) {
-	t.Parallel()
-	w := startWriting(t, 2)
+func appendsOfTwoMountsAllArrive(t *testing.T, w *writing) {
 	mounts := []*Process{w.mount(t), w.mount(t)}
 	for path, old := range map[string][]byte{"/new": nil, "/large": content("large", inParts)} {
 		if old != nil {

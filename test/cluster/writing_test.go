@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -42,12 +43,65 @@ func startWriting(t *testing.T, workers int) *writing {
 	return start(t, 1, workers, roomForDrafts).bindBucket(t)
 }
 
+// newBucket returns one that is not bound.
+func (c *Cluster) newBucket(t *testing.T) *writing {
+	t.Helper()
+	if c.server == nil {
+		c.server = testenv.StartS3(t)
+	}
+	c.buckets++
+	return &writing{Cluster: c, bucket: c.server.Bucket(t, fmt.Sprint("data", c.buckets)), proxy: testenv.Proxy(t, c.server.Endpoint)}
+}
+
 func (c *Cluster) bindBucket(t *testing.T) *writing {
 	t.Helper()
-	server := testenv.StartS3(t)
-	w := &writing{Cluster: c, bucket: server.Bucket(t, "data"), proxy: testenv.Proxy(t, server.Endpoint)}
-	c.addUFS(t, "/", w.bucket.URI(""), server.Options(t), "endpoint="+w.proxy.Endpoint, "write=through")
+	w := c.newBucket(t)
+	c.addUFS(t, "/", w.bucket.URI(""), c.server.Options(t), "endpoint="+w.proxy.Endpoint, "write=through")
 	return w
+}
+
+// inTurn runs cases that kill nothing on one cluster and one S3 server. bind gives each a new bucket.
+func inTurn[T any](t *testing.T, c *Cluster, bind func(*testing.T) T, cases map[string]func(*testing.T, T)) {
+	t.Helper()
+	c.server = testenv.StartS3(t)
+	for name, test := range cases {
+		t.Run(name, func(t *testing.T) {
+			before := c.Processes() // the others are its mounts
+			defer c.admin(t, func(ctx context.Context, cl *client.Client) error {
+				for _, mount := range c.Processes() {
+					if !slices.Contains(before, mount) {
+						must.OK(t, mount.Terminate(waitTimeout))
+					}
+				}
+				bound, err := cl.ListUFS(ctx)
+				slices.SortFunc(bound, func(a, b client.UFSMount) int { return strings.Compare(b.Path, a.Path) }) // the deepest first
+				for _, u := range bound {
+					if !strings.HasPrefix(u.URI, "native:") { // which refuses while it has files
+						err = errors.Join(err, cl.RemoveUFS(ctx, u.Path))
+					}
+				}
+				return err
+			})
+			test(t, bind(t))
+		})
+	}
+}
+
+func TestWritesOfOneHost(t *testing.T) {
+	t.Parallel()
+	c := start(t, 1, 1, roomForDrafts)
+	inTurn(t, c, c.bindBucket, map[string]func(*testing.T, *writing){
+		"faults": writesSurviveFaultsOfS3, "refusals": writesThatS3Refuses, "late": writeRequestsThatComeLate, "outage": writesWaitForS3,
+		"model": writerAgainstAModel, "append": appendSendsTheLastPartAlone, "outsider": writeMeetsAnOutsider,
+	})
+}
+
+func TestWritesOfTwoHosts(t *testing.T) {
+	t.Parallel()
+	c := start(t, 1, 2, roomForDrafts)
+	inTurn(t, c, c.bindBucket, map[string]func(*testing.T, *writing){
+		"closes": lastCloseWins, "readers": writeUnderOpenReaders, "appends": appendsOfTwoMountsAllArrive, "linearizable": writesAreLinearizable,
+	})
 }
 
 // on returns a client on the host of a worker, which takes its drafts.
