@@ -6,7 +6,6 @@ import (
 	"io"
 	"log/slog"
 	"net"
-	"runtime"
 	"sync"
 	"testing"
 	"time"
@@ -27,8 +26,6 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	// Ballast: with a small heap, the collector would run all the time and give the kernel its memory back.
-	defer runtime.KeepAlive(make([]byte, 64<<20))
 	goleak.VerifyTestMain(m)
 }
 

@@ -9,7 +9,6 @@ import (
 	"net"
 	"os"
 	"path/filepath"
-	"runtime"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -34,8 +33,6 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	// Ballast: with a small heap, the collector would run all the time and give the kernel its memory back.
-	defer runtime.KeepAlive(make([]byte, 64<<20))
 	goleak.VerifyTestMain(m)
 }
 

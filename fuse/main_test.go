@@ -9,7 +9,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"runtime"
 	"testing"
 	"time"
 
@@ -35,8 +34,6 @@ func TestMain(m *testing.M) {
 		}
 		return
 	}
-	// Ballast: with a small heap, the collector would run all the time and give the kernel its memory back.
-	defer runtime.KeepAlive(make([]byte, 64<<20))
 	goleak.VerifyTestMain(m)
 }
 

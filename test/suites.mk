@@ -11,12 +11,7 @@ TEST_TIMEOUT ?= $(if $(filter gate,$(SUITE)),20m,2h)
 TEST_JOBS := $(shell echo $$((2 * $$(nproc))))
 TEST_PARALLEL = $(shell echo $$(($(TEST_JOBS) * $(if $(and $(filter full,$(SUITE)),$(if $(RACE),,plain)),2,1))))
 
-# Each package gets a mount namespace. Otherwise a test that makes one would keep the
-# mounts of other packages alive in it.
-TEST_EXEC = $(shell unshare --mount true 2>/dev/null && echo "-exec 'unshare --mount'")
-
-# Test binaries that are up to date are not linked again.
-TEST_LINK := -toolexec $(CURDIR)/test/link.sh
+TEST_WRAPPERS := -toolexec $(CURDIR)/test/link.sh -exec $(CURDIR)/test/exec.sh
 
 # What `make stress` compares the working tree with, and how often it repeats.
 BASE ?= $(shell git merge-base HEAD '@{upstream}' 2>/dev/null || echo HEAD)
@@ -125,7 +120,7 @@ bin/race/millrace:
 test-go: $(PROGRAM) bin/millrace $(TOOLS)/versitygw $(PYTHON_ENV)
 	$(GO) build -o bin/testsum ./internal/testsum
 	$(if $(RACE),CGO_ENABLED=1) MILLRACE_PYTHON=$(if $(HAVE_PYTHON),$(TOOLS)/python/bin/python) $(call in-suite,$($(SUITE).target)) \
-		bin/testsum -plain $(CURDIR)/bin/millrace $($(SUITE).go) $(if $(RACE),-race) -vet=off $(TEST_LINK) $(TEST_EXEC) -p $(TEST_JOBS) -parallel $(TEST_PARALLEL) -timeout $(TEST_TIMEOUT) $(TEST_FLAGS)
+		bin/testsum -plain $(CURDIR)/bin/millrace $($(SUITE).go) $(if $(RACE),-race) -vet=off $(TEST_WRAPPERS) -p $(TEST_JOBS) -parallel $(TEST_PARALLEL) -timeout $(TEST_TIMEOUT) $(TEST_FLAGS)
 
 # $(call pytest,INTERPRETER,ARGUMENTS). Status 5 says that PYTEST_FLAGS selects nothing there.
 pytest = PYTHONPATH=$(CURDIR)/bin/python:$(CURDIR)/sdk/python/tests $(call in-suite,test-python SUITE=$(SUITE)) \

@@ -7,7 +7,6 @@ import (
 	"io"
 	"os"
 	"os/exec"
-	"runtime"
 	"syscall"
 	"testing"
 
@@ -32,8 +31,6 @@ func TestMain(m *testing.M) {
 	}
 	flag.Parse()
 	checksByDefault()
-	// Ballast: with a small heap, the collector would run all the time and give the kernel its memory back.
-	defer runtime.KeepAlive(make([]byte, 32<<20))
 	goleak.VerifyTestMain(m)
 }
 

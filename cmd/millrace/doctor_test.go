@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
+	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
@@ -12,18 +13,23 @@ import (
 	"time"
 
 	"millrace/gateway/health"
+	"millrace/internal/must"
+	"millrace/test/harness"
 )
 
 // TestDoctorWithoutCluster: what is wrong is a problem in JSON and exit 1, and
 // the other checks are made all the same, also with a bad configuration.
 func TestDoctorWithoutCluster(t *testing.T) {
-	config := filepath.Join(t.TempDir(), "bad.toml")
-	if err := os.WriteFile(config, []byte("[worker]\nno_such_key = 1\n"), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	dir := t.TempDir()
+	config := filepath.Join(dir, "bad.toml")
+	must.OK(t, os.WriteFile(config, []byte("[worker]\nno_such_key = 1\n"), 0o600))
+	// With a bad configuration, it asks the master of the data directory, or else the default address.
+	nobody, err := harness.FreeAddress(t.Context(), "127.0.0.1:0")
+	must.OK(t, err)
+	must.OK(t, os.WriteFile(filepath.Join(dir, "addresses.json"), fmt.Appendf(nil, `{"master-0": {"grpc": %q}}`, nobody), 0o600))
 	for _, args := range [][]string{
-		{"doctor", "-o", "json", "--masters", "127.0.0.1:1"},
-		{"doctor", "-o", "json", "--config", config},
+		{"doctor", "-o", "json", "--masters", nobody},
+		{"doctor", "-o", "json", "--config", config, "--data-dir", dir},
 	} {
 		var out, stderr bytes.Buffer
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
@@ -47,6 +53,9 @@ func TestDoctorWithoutCluster(t *testing.T) {
 		}
 		if f := the(wantBad); f.State != health.Problem || f.Advice == "" {
 			t.Errorf("%+v", f)
+		}
+		if !strings.Contains(out.String(), nobody) {
+			t.Errorf("%v: it has not asked %s:\n%s", args, nobody, &out)
 		}
 		the("passthrough")
 		the("open files")

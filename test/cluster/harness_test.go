@@ -8,7 +8,6 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
-	"syscall"
 	"testing"
 	"time"
 
@@ -50,12 +49,6 @@ func TestMain(m *testing.M) {
 func buildAndRun(m *testing.M) int {
 	return testenv.WithProgram(func(program string) int {
 		binary = program
-		// Most processes live for seconds, and would collect their small heaps again and again.
-		if err := os.Setenv("GOGC", "400"); err != nil {
-			panic(err)
-		}
-		// The runtime of each would also wake every 20 µs after any event. They inherit this slack; with cgo it is refused.
-		_, _, _ = syscall.AllThreadsSyscall(syscall.SYS_PRCTL, syscall.PR_SET_TIMERSLACK, uintptr(time.Millisecond), 0)
 		return m.Run()
 	})
 }

@@ -9,7 +9,6 @@ import (
 	"maps"
 	"math/rand/v2"
 	"path/filepath"
-	"runtime"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -39,12 +38,6 @@ import (
 	"millrace/internal/session"
 	"millrace/ufs"
 )
-
-func TestMain(m *testing.M) {
-	// Ballast: with a small heap, the collector would run all the time and give the kernel its memory back.
-	defer runtime.KeepAlive(make([]byte, 64<<20))
-	m.Run()
-}
 
 // volume is the ID of the rig's under-store, which is bound at the root.
 const volume = 1

@@ -1,0 +1,11 @@
+#!/bin/sh
+# The -exec of go test: the conditions of a package's tests, and of all processes that they start.
+
+# Most of them live for seconds with a small heap, which Go would collect all the time.
+export GOGC=400
+# After any event Go's runtime would wake every 20 µs, in each of dozens of processes.
+{ echo 1000000 >/proc/self/timerslack_ns; } 2>/dev/null
+
+# Otherwise a test that makes a mount namespace would keep the mounts of other packages alive in it.
+unshare --mount true 2>/dev/null && exec unshare --mount "$@"
+exec "$@"
