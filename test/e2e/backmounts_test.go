@@ -83,12 +83,14 @@ func TestMountsWriteBack(t *testing.T) {
 		cases[name] = asNative(test)
 	}
 	first, second := newBackMounts(t, "back")
+	for name := range cases {
+		first.ok(os.Mkdir(first.path(name), 0o755))
+	}
+	first.flushed() // until then the bucket is not asked about the directories
 	for _, name := range slices.Sorted(maps.Keys(cases)) {
 		t.Run(name, func(t *testing.T) {
 			a, b, u := *first, *second, *first.up
 			a.t, a.dir, a.up, u.t, b.t, b.dir = t, name, &u, t, t, name
-			a.ok(os.Mkdir(a.path(""), 0o755))
-			a.flushed() // until then the bucket is not asked about the directory
 			cases[name](&a, &b)
 			a.flushed()
 		})

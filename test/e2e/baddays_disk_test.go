@@ -11,7 +11,6 @@ import (
 	"testing"
 
 	"go.etcd.io/bbolt"
-	"golang.org/x/sync/errgroup"
 	"golang.org/x/sys/unix"
 
 	"millrace/internal/testenv"
@@ -223,22 +222,8 @@ func TestCacheDirectoryFails(t *testing.T) {
 			u.dirState(cache, "ok")
 			cached := u.cached().CachedBytes
 
-			var reads errgroup.Group
-			stop := make(chan struct{})
-			for seed := range uint64(4) {
-				reads.Go(func() error {
-					for {
-						select {
-						case <-stop:
-							return nil
-						default:
-						}
-						if err := randomReads(u.MountPoint, s.objects, seed, 5); err != nil {
-							return err
-						}
-					}
-				})
-			}
+			reads := readInBackground(t, u.MountPoint, s.objects, nil)
+			reads.more(1)
 			repair := tc.fail(t, disk, cache)
 			more := filepath.Join("more", "0000.bin") // which has to be kept somewhere
 			s.PutMany(t, 1, func(int) (string, []byte) { return more, content(more, 1<<20) })
@@ -252,10 +237,7 @@ func TestCacheDirectoryFails(t *testing.T) {
 			}
 			repair()
 			u.dirState(cache, "ok")
-			close(stop)
-			if err := reads.Wait(); err != nil {
-				t.Error(err)
-			}
+			reads.stop()
 			u.readAll(s)
 			if got := u.cached().CachedBytes; got < cached {
 				t.Errorf("%d bytes are cached in the end, there were %d", got, cached)

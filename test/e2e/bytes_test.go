@@ -14,7 +14,6 @@ import (
 	"golang.org/x/sync/errgroup"
 	"golang.org/x/sys/unix"
 
-	"millrace/bench/rig"
 	"millrace/internal/testmode"
 )
 
@@ -25,8 +24,8 @@ const readers = 8
 func randomReads(root string, objects map[string]int64, seed uint64, n int) error {
 	rng := rand.New(rand.NewPCG(seed, 1))
 	keys := slices.Sorted(maps.Keys(objects))
-	const longest = 1 << 20
-	buf, scratch := make([]byte, longest), make([]byte, longest)
+	b := spareBuffers.Get().(*buffers)
+	defer spareBuffers.Put(b)
 	open := map[string]*os.File{}
 	defer func() {
 		for _, f := range open {
@@ -45,7 +44,7 @@ func randomReads(root string, objects map[string]int64, seed uint64, n int) erro
 			open[key] = f
 		}
 		off := rng.Int64N(size)
-		p := buf[:1+rng.Int64N(min(size-off, longest))]
+		p := b.got[:1+rng.Int64N(min(size-off, int64(len(b.got))))]
 		// The kernel gives up its pages of the file, or it would answer alone.
 		if err := unix.Fadvise(int(f.Fd()), 0, 0, unix.FADV_DONTNEED); err != nil {
 			return fmt.Errorf("seed %d, read %d of %s: %w", seed, i, key, err)
@@ -53,7 +52,7 @@ func randomReads(root string, objects map[string]int64, seed uint64, n int) erro
 		if _, err := f.ReadAt(p, off); err != nil {
 			return fmt.Errorf("seed %d, read %d of %s at %d, %d bytes: %w", seed, i, key, off, len(p), err)
 		}
-		if err := rig.NewContent(key, size).Check(p, off, scratch); err != nil {
+		if err := contentOf(key, size).Check(p, off, b.want[:]); err != nil {
 			return fmt.Errorf("seed %d, read %d of %s at %d, %d bytes: %w", seed, i, key, off, len(p), err)
 		}
 		if len(open) > 16 {
@@ -80,6 +79,7 @@ func readConcurrently(t *testing.T, root string, objects map[string]int64, n int
 // A cache of a quarter of the data, random offsets and lengths, 8 readers:
 // every byte is right while the worker evicts, and the cache keeps its bound.
 func TestBytesWhileEvicting(t *testing.T) {
+	t.Parallel()
 	s := newStore(t)
 	s.fill(t, "large", 20<<20, 9<<20+1, 5<<20-3)
 	var small []int64
@@ -116,6 +116,7 @@ func TestBytesWhileEvicting(t *testing.T) {
 // S3 is asked once for a cold file, however many read it, and not at all for
 // a warm one.
 func TestRequestsAtTheServer(t *testing.T) {
+	t.Parallel()
 	s := newStore(t)
 	s.fill(t, "f", 12<<20+5, 12<<20, 100<<10, 0)
 	u := newUp(t, s, true)
@@ -166,6 +167,7 @@ func TestRequestsAtTheServer(t *testing.T) {
 // `up` talks to itself over sockets: a read passes through the worker's data
 // plane, wherever its bytes lie, and the master's gRPC server answers on its port.
 func TestUpUsesItsOwnSockets(t *testing.T) {
+	t.Parallel()
 	s := newStore(t)
 	s.fill(t, "f", 3<<20)
 	u := newUp(t, s, true)

@@ -30,6 +30,7 @@ const eventsWord = "only-the-bucket-knows-this"
 type coherent struct {
 	*up
 
+	bucket   string
 	points   []string
 	versions [][]byte
 }
@@ -42,7 +43,7 @@ func TestEightMountsSeeAReplacedObject(t *testing.T) {
 	if err := os.WriteFile(secret, []byte(eventsWord+"\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	c := &coherent{up: newUp(t, s, true, "--ufs-opt", "freshness=never")}
+	c := &coherent{up: newUp(t, s, true, "--ufs-opt", "freshness=never"), bucket: s.Name}
 	c.env = append(c.env, "MILLRACE_MASTER_EVENTS_SECRET_FILE="+secret, "MILLRACE_MASTER_SYNC_PATIENCE=1m")
 	for i, size := range []int64{600_000, 600_000, 300_000, 700_000} {
 		c.versions = append(c.versions, content(fmt.Sprint("version ", i), size))
@@ -142,7 +143,9 @@ func (c *coherent) readOn() (stop func()) {
 func (c *coherent) allRead(version int) (failed error) {
 	ways := map[string]func() ([]byte, error){
 		"the local gateway": c.readLocal,
-		"the S3 gateway":    func() ([]byte, error) { return c.request(http.MethodGet, c.address("gateway", "s3")+"/thread/d/f", "") },
+		"the S3 gateway": func() ([]byte, error) {
+			return c.request(http.MethodGet, c.address("gateway", "s3")+"/"+c.bucket+"/d/f", "")
+		},
 	}
 	for _, point := range c.points {
 		ways[point] = func() ([]byte, error) { return os.ReadFile(point + "/d/f") }
@@ -183,7 +186,7 @@ func (c *coherent) readLocal() ([]byte, error) {
 
 func (c *coherent) event(name, key string) {
 	c.t.Helper()
-	body := fmt.Sprintf(`{"Records":[{"eventName":%q,"s3":{"bucket":{"name":"thread"},"object":{"key":%q}}}]}`, name, key)
+	body := fmt.Sprintf(`{"Records":[{"eventName":%q,"s3":{"bucket":{"name":%q},"object":{"key":%q}}}]}`, name, c.bucket, key)
 	b, err := c.request(http.MethodPost, "s3:"+eventsWord+"@"+c.address("master", "http")+"/events", body)
 	if string(b) != `{"events":1,"matched":1}`+"\n" {
 		c.t.Fatalf("the event was answered with %s, %v", b, err)

@@ -52,10 +52,11 @@ func (u *up) worker(metric string, atLeast float64) error {
 
 // A load job counts files and bytes exactly, the first time and the second.
 func TestLoadSums(t *testing.T) {
+	t.Parallel()
 	s := newStore(t)
-	s.fill(t, "a", 3<<20, 70<<20, 0, 1)
+	s.fill(t, "a", 3<<20, 9<<20, 0, 1)
 	s.fill(t, "b", 5, 6, 7)
-	u := newUp(t, s, false)
+	u := newUp(t, s, false, "--ufs-opt", "block_size=8MiB") // one file has two blocks
 	u.start()
 
 	u.run("load", "/a")
@@ -67,7 +68,7 @@ func TestLoadSums(t *testing.T) {
 	}
 	second, first := jobs[0], jobs[1]
 	checkSums(t, second, 7, s.bytes())
-	checkSums(t, first, 4, 73<<20+1)
+	checkSums(t, first, 4, 12<<20+1)
 	if got, want := second.Files.Loaded, int64(3); got != want {
 		t.Errorf("the second job loaded %d files, want the %d that the first had not", got, want)
 	}
@@ -82,6 +83,7 @@ func TestLoadSums(t *testing.T) {
 // ls, stat, cat, get and free do what the contract says, by namespace path
 // and by path below the mount.
 func TestCommands(t *testing.T) {
+	t.Parallel()
 	s := newStore(t)
 	s.fill(t, "d", 300<<10, 10)
 	s.Put(t, "top.txt", []byte("hello"))
@@ -144,13 +146,14 @@ func TestCommands(t *testing.T) {
 // `up` on another URI with the same data directory is refused, and changes
 // nothing.
 func TestAnotherURIIsRefused(t *testing.T) {
+	t.Parallel()
 	s := newStore(t)
 	s.fill(t, "f", 1000)
 	u := newUp(t, s, false)
 	u.start()
 	u.run("load", "/")
 	u.stop()
-	out, err := u.try("up", "s3://another-bucket", "--data-dir", u.Data)
+	out, err := u.try("up", "s3://another-bucket", "--data-dir", u.Data, "--random-ports")
 	if err == nil || !strings.Contains(err.Error(), "s3://another-bucket") || !strings.Contains(err.Error(), u.URI) {
 		t.Errorf("up on another URI: %q, %v; want an error that names both", out, err)
 	}
@@ -163,6 +166,7 @@ func TestAnotherURIIsRefused(t *testing.T) {
 // A bucket that is not there and credentials that are wrong are told as what
 // they are, and nothing is left behind.
 func TestUpRefusesWhatCannotWork(t *testing.T) {
+	t.Parallel()
 	s := newStore(t)
 	u := newUp(t, s, false)
 	for _, c := range []struct {
@@ -181,7 +185,7 @@ func TestUpRefusesWhatCannotWork(t *testing.T) {
 				v.env = append(append([]string(nil), u.env...), c.env)
 			}
 			dir := filepath.Join(t.TempDir(), "data")
-			_, err := v.try("up", c.uri, "--data-dir", dir)
+			_, err := v.try("up", c.uri, "--data-dir", dir, "--random-ports")
 			if err == nil || !strings.Contains(strings.ToLower(err.Error()), c.want) {
 				t.Errorf("%v; want an error that says %q", err, c.want)
 			}

@@ -6,7 +6,9 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -17,7 +19,6 @@ import (
 	"millrace/internal/must"
 	"millrace/internal/testenv"
 	"millrace/internal/testmode"
-	"millrace/test/disk"
 )
 
 // costs are counts of calls to the leader, and of syncs.
@@ -30,19 +31,67 @@ const (
 	checkpointSyncs                    = "syncs of the log's checkpoints"
 )
 
+var (
+	callSeries = regexp.MustCompile(`\nmillrace_master_calls_total\{method="(.*?)",transport="(.*?)"\} (.*)`)
+	syncCall   = regexp.MustCompile(`sync\w*\(\d+<([^>]*)>`)
+)
+
 // calls returns those that the master of `up` has had.
 func (s *site) calls() costs {
-	master, all := s.up.role("master-0"), costs{}
-	for method, kind := range map[string]string{
+	s.t.Helper()
+	kinds := map[string]string{
 		"TreeService/Lookup": lookups, "TreeService/ReadDir": lookups, "NamespaceService/Stat": lookups,
 		"TreeService/Change":    changes,
 		"SegmentService/Commit": commits, "SegmentService/Extents": extents,
-	} {
-		for _, transport := range []string{"in-process", "pooled", "plain"} {
-			n := int(master.metric(fmt.Sprintf("millrace_master_calls_total{method=%q,transport=%q}", method, transport)))
-			if all[kind] += n; transport != "in-process" {
-				all[socketCalls] += n
+	}
+	var page string
+	eventually(s.t, "the master's metrics", func() (err error) {
+		page, err = s.up.role("master-0").Get(s.t.Context(), "/metrics")
+		return err
+	})
+	all := costs{}
+	for _, series := range callSeries.FindAllStringSubmatch(page, -1) {
+		n, err := strconv.ParseFloat(series[3], 64)
+		s.ok(err)
+		if kind, ok := kinds[series[1]]; ok {
+			if all[kind] += int(n); series[2] != "in-process" {
+				all[socketCalls] += int(n)
 			}
+		}
+	}
+	if all[changes] == 0 {
+		s.t.Fatalf("the calls are not counted:\n%s", page)
+	}
+	return all
+}
+
+// tracedSite is a site whose `up` runs under strace, which notes its syncs in a file.
+type tracedSite struct {
+	*site
+	trace string
+}
+
+// straceSyncs returns the command that does so. Its filter spares all other calls a stop, which
+// strace cannot do for a process that runs already. For a thread it does so only after one
+// traced call, and each thread of Go begins with sigaltstack.
+func straceSyncs(file string) []string {
+	return []string{"strace", "-D", "-f", "--seccomp-bpf", "-y", "-o", file, "-e", "signal=none", "-e", "trace=fsync,fdatasync,syncfs,sigaltstack"}
+}
+
+// spent returns the calls and syncs so far.
+func (s tracedSite) spent() costs {
+	s.t.Helper()
+	all := s.calls()
+	text, err := os.ReadFile(s.trace)
+	s.ok(err)
+	for _, call := range syncCall.FindAllSubmatch(text, -1) {
+		switch filepath.Base(string(call[1])) {
+		case "raft.wal":
+			all[logSyncs]++
+		case "raft.db":
+			all[checkpointSyncs]++
+		default:
+			all[otherSyncs]++
 		}
 	}
 	return all
@@ -50,32 +99,17 @@ func (s *site) calls() costs {
 
 // costsAtMost requires that an operation on each of a number of files costs no more than want, and that
 // each change is synced. What happens by time gets an allowance for each second.
-func (s *site) costsAtMost(what string, want costs, do func(name string) error) {
+func (s tracedSite) costsAtMost(what string, want costs, do func(name string) error) {
 	s.t.Helper()
 	const eachSecond = 20
 	files := testmode.Size(50, 200)
-	began, before := time.Now(), s.calls()
-	stop, err := disk.CountSyncs(s.t.Context(), s.up.ServingPID(), s.t.TempDir())
-	s.ok(err)
-	for i := 0; i < files && err == nil; i++ {
-		err = do(fmt.Sprint("f", i))
+	began, before := time.Now(), s.spent()
+	for i := range files {
+		s.ok(do(fmt.Sprint("f", i)))
 	}
-	syncs, traced := stop()
-	s.ok(err)
-	s.ok(traced)
-	got := s.calls()
+	got := s.spent()
 	for kind := range got {
 		got[kind] -= before[kind]
-	}
-	for file, n := range syncs {
-		switch filepath.Base(file) {
-		case "raft.wal":
-			got[logSyncs] += n
-		case "raft.db":
-			got[checkpointSyncs] += n
-		default:
-			got[otherSyncs] += n
-		}
 	}
 	if s.up.role("master-0").metric("millrace_master_lease_expiries_total") > 0 { // the machine has stalled for seconds
 		delete(got, lookups)
@@ -95,12 +129,15 @@ func (s *site) costsAtMost(what string, want costs, do func(name string) error) 
 func (s *site) needsNoLookup(what string, run func()) {
 	s.t.Helper()
 	quietSince, last := time.Now(), 0
-	must.Eventually(s.t, what+" needs no lookup", func() bool {
+	eventually(s.t, what+" needs no lookup", func() error {
 		run()
 		if n := s.calls()[lookups]; n != last {
 			quietSince, last = time.Now(), n
 		}
-		return time.Since(quietSince) > 1500*time.Millisecond
+		if time.Since(quietSince) <= 1500*time.Millisecond {
+			return fmt.Errorf("there were %d, the last a moment ago", last)
+		}
+		return nil
 	})
 }
 
@@ -116,18 +153,21 @@ func (s *site) awaitInline() {
 func TestCostsOfSmallFiles(t *testing.T) {
 	t.Parallel()
 	testenv.Require(t, testenv.Strace)
-	for kind, start := range map[string]func(*testing.T) *site{
+	for kind, start := range map[string]func(*testing.T, ...string) *site{
 		"native": newNativeSite,
-		"write-back": func(t *testing.T) *site {
+		"write-back": func(t *testing.T, wrap ...string) *site {
 			t.Helper()
-			b := startBacklogged(t, true)
+			b := newBacklogged(t, true)
+			b.Program.Enter = wrap
+			b.start()
 			b.fail("", testenv.Fault{Hold: t.Context().Done()}) // uploads have costs of their own
 			return &site{t: t, up: b.up}
 		},
 	} {
 		t.Run(kind, func(t *testing.T) {
 			t.Parallel()
-			s := start(t)
+			trace := filepath.Join(t.TempDir(), "syncs")
+			s := tracedSite{start(t, straceSyncs(trace)...), trace}
 			s.dir = "new"
 			s.ok(os.Mkdir(s.path(""), 0o755))
 			text := func(name string) string { return strings.Repeat(name+"\n", 4096)[:4096] }

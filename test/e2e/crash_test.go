@@ -15,6 +15,7 @@ import (
 // start after it serves the right bytes, the job ends with exact sums, and
 // what was recorded is not fetched again.
 func TestKillAndStartAgain(t *testing.T) {
+	t.Parallel()
 	s := newStore(t)
 	s.fill(t, "large", 16<<20, 16<<20+7)
 	small := make([]int64, 100)
@@ -76,6 +77,7 @@ func TestKillAndStartAgain(t *testing.T) {
 // What was recorded before a kill -9 is counted exactly: after it, S3 sends
 // the missing bytes and no others.
 func TestKillKeepsWhatWasRecorded(t *testing.T) {
+	t.Parallel()
 	s := newStore(t)
 	s.fill(t, "f", 24<<20, 8<<20)
 	u := newUp(t, s, true)
@@ -114,6 +116,7 @@ func TestKillKeepsWhatWasRecorded(t *testing.T) {
 // The mount that a killed process leaves behind is dead; the next start
 // clears it and mounts there.
 func TestDeadMountPointIsCleared(t *testing.T) {
+	t.Parallel()
 	s := newStore(t)
 	s.fill(t, "f", 1000)
 	u := newUp(t, s, true)

@@ -1,7 +1,6 @@
 package e2e_test
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -14,6 +13,7 @@ import (
 
 	"millrace/client"
 	"millrace/internal/errs"
+	"millrace/internal/must"
 	"millrace/internal/testmode"
 )
 
@@ -35,13 +35,14 @@ func (c *cluster) dialSDK(shortCircuit bool) *client.Client {
 	return sdk
 }
 
-func readWhole(ctx context.Context, c *client.Client, key string) ([]byte, error) {
+// compareBySDK is compareFile through a client.
+func compareBySDK(ctx context.Context, c *client.Client, key string, size int64) error {
 	f, err := c.Open(ctx, "/"+key)
 	if err != nil {
-		return nil, err
+		return err
 	}
 	defer f.Close()
-	return io.ReadAll(io.NewSectionReader(f, 0, f.Size()))
+	return compare(io.NewSectionReader(f, 0, f.Size()), key, size)
 }
 
 // The worker evicts, drops, is killed and restarted, and the object is
@@ -50,12 +51,11 @@ func readWhole(ctx context.Context, c *client.Client, key string) ([]byte, error
 func TestDescriptorsOutliveTheirCause(t *testing.T) {
 	t.Parallel()
 	s := newStore(t)
-	s.fill(t, "held", 6<<20+17)
-	s.fill(t, "others", 5<<20, 6<<20, 7<<20, 4<<20)
-	c := newCluster(t, s, "24MiB")
+	s.fill(t, "held", 2<<20+17)
+	s.fill(t, "others", 7<<18, 8<<18, 9<<18, 6<<18)
+	c := newCluster(t, s, "8MiB", "MILLRACE_WORKER_FETCH_SIZE=1MiB") // each takes several requests
 	sdk, copying := c.dialSDK(true), c.dialSDK(false)
 	const key = "held/0000.bin"
-	first := content(key, s.objects[key])
 
 	f, err := sdk.Open(t.Context(), "/"+key)
 	if err != nil {
@@ -64,9 +64,8 @@ func TestDescriptorsOutliveTheirCause(t *testing.T) {
 	defer f.Close()
 	same := func(when string) {
 		t.Helper()
-		got, err := io.ReadAll(io.NewSectionReader(f, 0, f.Size()))
-		if err != nil || !bytes.Equal(got, first) {
-			t.Fatalf("%s: wrong bytes (%d of %d), %v", when, len(got), len(first), err)
+		if err := compare(io.NewSectionReader(f, 0, f.Size()), key, s.objects[key]); err != nil {
+			t.Fatalf("%s: %v", when, err)
 		}
 	}
 	same("cold")
@@ -78,9 +77,8 @@ func TestDescriptorsOutliveTheirCause(t *testing.T) {
 	defer d.Close()
 	held := func(when string) {
 		t.Helper()
-		got := make([]byte, d.Length)
-		if _, err := d.File.ReadAt(got, d.Base); err != nil || !bytes.Equal(got, first) {
-			t.Fatalf("%s: wrong bytes under a descriptor, %v", when, err)
+		if err := compare(io.NewSectionReader(d.File, d.Base, d.Length), key, s.objects[key]); err != nil {
+			t.Fatalf("%s, under a descriptor: %v", when, err)
 		}
 	}
 	pressure := func(when string) {
@@ -90,9 +88,8 @@ func TestDescriptorsOutliveTheirCause(t *testing.T) {
 				if other == key {
 					continue
 				}
-				got, err := readWhole(t.Context(), copying, other)
-				if err != nil || !bytes.Equal(got, content(other, size)) {
-					t.Fatalf("%s: wrong bytes of %s, %v", when, other, err)
+				if err := compareBySDK(t.Context(), copying, other, size); err != nil {
+					t.Fatalf("%s: %v", when, err)
 				}
 			}
 		}
@@ -127,7 +124,7 @@ func TestDescriptorsOutliveTheirCause(t *testing.T) {
 		t.Errorf("a descriptor of a closed file: %v", err)
 	}
 	eventually(t, "SDK reads are counted", func() error {
-		if n := c.status().Counters.BytesServed; n < 2*int64(len(first)) {
+		if n := c.status().Counters.BytesServed; n < 2*s.objects[key] {
 			return fmt.Errorf("%d bytes were served", n)
 		}
 		return nil
@@ -151,9 +148,7 @@ func TestKeptDescriptorsGiveWay(t *testing.T) {
 			if !strings.HasPrefix(key, prefix) {
 				continue
 			}
-			if got, err := readWhole(t.Context(), sdk, key); err != nil || !bytes.Equal(got, content(key, size)) {
-				t.Fatalf("wrong bytes of %s, %v", key, err)
-			}
+			must.OK(t, compareBySDK(t.Context(), sdk, key, size))
 		}
 	}
 	read(copying, "small/")

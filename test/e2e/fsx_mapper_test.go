@@ -61,35 +61,35 @@ func startMapper(t *testing.T) *mapper {
 	return &mapper{conn.(*net.UnixConn)}
 }
 
-// read reads [off, end) of a file of that size. A page that cannot be had is ESTALE.
-func (m *mapper) read(file *os.File, size, off, end int64) ([]byte, error) {
+// readAt fills p from a file of that size. A page that cannot be had is ESTALE.
+func (m *mapper) readAt(file *os.File, size int64, p []byte, off int64) error {
+	end := off + int64(len(p))
 	fd, err := unix.MemfdCreate("fsx", unix.MFD_CLOEXEC)
 	if err != nil {
-		return nil, err
+		return err
 	}
 	memory := os.NewFile(uintptr(fd), "fsx")
 	defer memory.Close()
 	request, err := json.Marshal(mapRequest{size, off, end})
 	if err != nil {
-		return nil, err
+		return err
 	}
 	if _, _, err := m.conn.WriteMsgUnix(request, unix.UnixRights(int(file.Fd()), fd), nil); err != nil {
-		return nil, err
+		return err
 	}
 	var answer [1]byte
 	if _, err := m.conn.Read(answer[:]); err != nil {
-		return nil, fmt.Errorf("the mapper's answer: %w", err)
+		return fmt.Errorf("the mapper's answer: %w", err)
 	}
 	if errno := unix.Errno(answer[0]); errno != 0 {
 		err = errno
 		if errno == unix.EFAULT {
 			err = errors.Join(errno, unix.ESTALE)
 		}
-		return nil, fmt.Errorf("a mapping, at [%d,%d): %w", off, end, err)
+		return fmt.Errorf("a mapping, at [%d,%d): %w", off, end, err)
 	}
-	got := make([]byte, end-off)
-	_, err = memory.ReadAt(got, 0)
-	return got, err
+	_, err = memory.ReadAt(p, 0)
+	return err
 }
 
 // serveMappings is the mapper's program. Its standard input is the socket.

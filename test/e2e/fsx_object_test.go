@@ -2,6 +2,7 @@ package e2e_test
 
 import (
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
@@ -64,11 +65,13 @@ func (o *fsxObject) possible(opened time.Time) (list []*fsxVersion) {
 }
 
 // narrow returns those of the versions whose bytes at off are p.
-func narrow(list []*fsxVersion, p []byte, off int64, scratch []byte) (left []*fsxVersion) {
-	for _, v := range list {
-		if v.content.Check(p, off, scratch) == nil {
-			left = append(left, v)
-		}
+func narrow(list []*fsxVersion, p []byte, off int64) []*fsxVersion {
+	b := spareBuffers.Get().(*buffers)
+	defer spareBuffers.Put(b)
+	left := slices.Clone(list)
+	for piece := range slices.Chunk(p, 64<<10) { // most versions differ in the first
+		left = slices.DeleteFunc(left, func(v *fsxVersion) bool { return v.content.Check(piece, off, b.want[:]) != nil })
+		off += int64(len(piece))
 	}
 	return left
 }

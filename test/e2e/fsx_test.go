@@ -1,6 +1,7 @@
 package e2e_test
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -10,7 +11,6 @@ import (
 	"math/rand/v2"
 	"os"
 	"path/filepath"
-	"slices"
 	"strconv"
 	"sync/atomic"
 	"testing"
@@ -33,6 +33,8 @@ const (
 	fsxReaders = 3 // of each mount
 	// fsxOpens is how many files the readers open between two steps of trouble.
 	fsxOpens = 20
+	// fsxLargest is the size of the largest object, and fsxPast how far reads go beyond an end.
+	fsxLargest, fsxPast = 9<<20 + 77, 5000
 )
 
 var fsxSteps = flag.Int("fsx-steps", 0, "how many changes and failures TestFsx makes; 0: as many as the suite has")
@@ -57,6 +59,7 @@ type fsx struct {
 // one version, all reads of one open file are of the same one, and the only
 // error is that a replaced version is gone.
 func TestFsx(t *testing.T) {
+	t.Parallel()
 	testenv.Require(t, testenv.Passthrough)
 	seed := testmode.Seed(t)
 	f := newFsx(t, rand.New(rand.NewPCG(seed, 0)))
@@ -95,7 +98,7 @@ func newFsx(t *testing.T, rng *rand.Rand) *fsx {
 	f := &fsx{s: newStore(t)}
 	f.s.options = []string{"--ufs-opt", "ttl=" + fsxTTL.String()}
 	var total int64
-	sizes := []int64{0, 1, 4095, 4097, 256 << 10, 256<<10 + 1, 6 << 20, 9<<20 + 77}
+	sizes := []int64{0, 1, 4095, 4097, 256 << 10, 256<<10 + 1, 6 << 20, fsxLargest}
 	for range 24 {
 		sizes = append(sizes, 1+rng.Int64N([]int64{8 << 10, 300 << 10, 2 << 20, 8 << 20}[rng.IntN(4)]))
 	}
@@ -169,14 +172,12 @@ func (f *fsx) settle() {
 		last := o.versions[len(o.versions)-1]
 		for _, point := range f.points {
 			eventually(t, "the last version is seen", func() error {
-				got, err := os.ReadFile(filepath.Join(point, o.key))
+				file, err := os.Open(filepath.Join(point, o.key))
 				if err != nil {
 					return err
 				}
-				if int64(len(got)) != o.size || last.content.Check(got, 0, make([]byte, len(got))) != nil {
-					return fmt.Errorf("%s below %s is not version %d", o.key, point, last.number)
-				}
-				return nil
+				defer file.Close()
+				return compareWith(file, fmt.Sprintf("version %d of %s", last.number, file.Name()), last.content, o.size)
 			})
 		}
 	}
@@ -184,10 +185,11 @@ func (f *fsx) settle() {
 
 // read opens random objects until it is told to quit.
 func (f *fsx) read(ctx context.Context, point string, m *mapper, rng *rand.Rand) error {
+	buf := make([]byte, fsxLargest+fsxPast)
 	for !f.quit.Load() && ctx.Err() == nil {
 		o := f.objects[rng.IntN(len(f.objects))]
 		opened := time.Now()
-		err := f.readOne(point, o, opened, m, rng)
+		err := f.readOne(point, o, opened, m, rng, buf)
 		f.opens.Add(1)
 		if err == nil {
 			continue
@@ -202,7 +204,7 @@ func (f *fsx) read(ctx context.Context, point string, m *mapper, rng *rand.Rand)
 }
 
 // readOne does some reads of one open file.
-func (f *fsx) readOne(point string, o *fsxObject, opened time.Time, m *mapper, rng *rand.Rand) error {
+func (f *fsx) readOne(point string, o *fsxObject, opened time.Time, m *mapper, rng *rand.Rand, buf []byte) error {
 	file, err := os.Open(filepath.Join(point, o.key))
 	if err != nil {
 		return err
@@ -222,7 +224,7 @@ func (f *fsx) readOne(point string, o *fsxObject, opened time.Time, m *mapper, r
 				return err
 			}
 		}
-		got, off, how, err := f.readSome(file, o.size, m, rng)
+		got, off, how, err := f.readSome(file, o.size, m, rng, buf)
 		if err != nil {
 			return err
 		}
@@ -230,7 +232,7 @@ func (f *fsx) readOne(point string, o *fsxObject, opened time.Time, m *mapper, r
 		if left != nil {
 			list = left
 		}
-		left = narrow(list, got, off, make([]byte, len(got)))
+		left = narrow(list, got, off)
 		if len(left) == 0 {
 			return fmt.Errorf("%s of %d bytes at %d is of none of the versions %v", how, len(got), off, numbers(list))
 		}
@@ -238,27 +240,28 @@ func (f *fsx) readOne(point string, o *fsxObject, opened time.Time, m *mapper, r
 	return nil
 }
 
-// readSome reads a random piece in a random way.
-func (f *fsx) readSome(file *os.File, size int64, m *mapper, rng *rand.Rand) (got []byte, off int64, how string, err error) {
+// readSome reads a random piece in a random way, into buf.
+func (f *fsx) readSome(file *os.File, size int64, m *mapper, rng *rand.Rand, buf []byte) (got []byte, off int64, how string, err error) {
 	off, end := fsxRange(size, rng)
 	switch n := rng.IntN(10); {
 	case n < 2:
 		f.wholes.Add(1)
-		got, err = io.ReadAll(io.NewSectionReader(file, 0, 1<<40))
+		whole := bytes.NewBuffer(buf[:0])
+		_, err = whole.ReadFrom(io.NewSectionReader(file, 0, 1<<40))
+		got = whole.Bytes()
 		if err == nil && int64(len(got)) != size {
 			err = fmt.Errorf("a read of the whole file gave %d bytes, want %d", len(got), size)
 		}
 		return got, 0, "a read of the whole file", err
 	case n < 5 && size > 0:
 		f.maps.Add(1)
-		got, err = m.read(file, size, off, end)
-		return got, off, "a read of a mapping", err
+		return buf[:end-off], off, "a read of a mapping", m.readAt(file, size, buf[:end-off], off)
 	default:
 		f.reads.Add(1)
-		past := rng.Int64N(5000) // behind the end there is nothing
-		got = make([]byte, end-off)
+		past := rng.Int64N(fsxPast) // behind the end there is nothing
+		got = buf[:end-off]
 		if end == size {
-			got = slices.Grow(got, int(past))[:end-off+past]
+			got = buf[:end-off+past]
 		}
 		k, err := file.ReadAt(got, off)
 		if int64(k) != end-off || err != nil && (!errors.Is(err, io.EOF) || end != size) {

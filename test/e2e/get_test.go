@@ -120,6 +120,7 @@ func TestGetOntoFailingDisk(t *testing.T) {
 
 // TestGetOntoFullDisk names one cause, and not every file.
 func TestGetOntoFullDisk(t *testing.T) {
+	t.Parallel()
 	const files, size, fit = 300, 128 << 10, 16
 	u := newTree(t, files, size)
 	dir := mountFS(t, "tmpfs", fmt.Sprint("size=", fit*size+size/2))
@@ -138,6 +139,7 @@ func TestGetOntoFullDisk(t *testing.T) {
 // TestGetFilesThatDoNotFitTogether: the files in progress fill the disk before any of
 // them is complete. As many as fit are copied, and each of the others is named.
 func TestGetFilesThatDoNotFitTogether(t *testing.T) {
+	t.Parallel()
 	const files, size, fit = 8, 6 << 20, 2
 	u := newTree(t, files, size)
 	dir := mountFS(t, "tmpfs", fmt.Sprint("size=", fit*size+size/2))
@@ -153,6 +155,7 @@ func TestGetFilesThatDoNotFitTogether(t *testing.T) {
 // TestGetKilled: kill -9 leaves whole files alone, and the next run copies only
 // the others.
 func TestGetKilled(t *testing.T) {
+	t.Parallel()
 	const files, size = 1500, 10 << 10
 	u := newTree(t, files, size)
 	out := filepath.Join(t.TempDir(), "out")

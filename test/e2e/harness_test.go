@@ -9,6 +9,8 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -43,15 +45,51 @@ func TestMain(m *testing.M) {
 	}
 	os.Exit(testenv.WithProgram(func(program string) int {
 		binary = program
+		defer server.stop()
 		return m.Run()
 	}))
+}
+
+// server is the S3 server of all tests. The first that needs it starts it.
+var server sharedServer
+
+type sharedServer struct {
+	*testenv.S3Process
+	once    sync.Once
+	dir     string
+	err     error
+	buckets atomic.Int64
+}
+
+// bucket makes a bucket that lasts as long as the test.
+func (s *sharedServer) bucket(t *testing.T) *testenv.Bucket {
+	t.Helper()
+	testenv.Require(t, testenv.S3Server)
+	s.once.Do(func() {
+		if s.dir, s.err = os.MkdirTemp("", "millrace-s3-"); s.err == nil { //nolint:usetesting // it outlives the test
+			s.S3Process, s.err = testenv.LaunchS3(context.WithoutCancel(t.Context()), s.dir)
+		}
+	})
+	must.OK(t, s.err)
+	b := s.Bucket(t, fmt.Sprint("bucket-", s.buckets.Add(1)))
+	t.Cleanup(func() { _ = os.RemoveAll(s.BucketDir(b.Name)) }) // stop removes what a late request adds
+	return b
+}
+
+func (s *sharedServer) stop() {
+	if s.S3Process != nil {
+		if err := s.Stop(); err != nil {
+			fmt.Fprintln(os.Stderr, "the S3 server:", err)
+		}
+	}
+	_ = os.RemoveAll(s.dir) // it is a temporary one
 }
 
 // ownMounts begins a shell's command in a mount namespace of its own: it lets go
 // of the copies of other tests' mounts, which would not end while it has them.
 const ownMounts = `umount -l -a -t fuse.millrace 2>/dev/null; `
 
-// store is an S3 server behind a proxy that counts, with one bucket.
+// store is a bucket behind a proxy of its own, which counts.
 type store struct {
 	*testenv.Bucket
 	proxy   *testenv.CountingProxy
@@ -61,8 +99,8 @@ type store struct {
 
 func newStore(t *testing.T) *store {
 	t.Helper()
-	s3 := testenv.StartS3(t)
-	return &store{Bucket: s3.Bucket(t, "thread"), proxy: testenv.Proxy(t, s3.Endpoint), objects: map[string]int64{}}
+	b := server.bucket(t)
+	return &store{Bucket: b, proxy: testenv.Proxy(t, b.S3.Endpoint), objects: map[string]int64{}}
 }
 
 // fill puts an object of each size, its content a function of its key.
@@ -83,10 +121,55 @@ func (s *store) bytes() (n int64) {
 	return n
 }
 
+// contents has a *rig.Content for each key and size, since readers check the same objects again and again.
+var contents sync.Map
+
+func contentOf(key string, size int64) *rig.Content {
+	id := fmt.Sprint(size, " ", key)
+	c, ok := contents.Load(id)
+	if !ok {
+		c, _ = contents.LoadOrStore(id, rig.NewContent(key, size))
+	}
+	return c.(*rig.Content)
+}
+
 func content(key string, size int64) []byte {
 	b := make([]byte, size)
-	rig.NewContent(key, size).ReadAt(b, 0)
+	contentOf(key, size).ReadAt(b, 0)
 	return b
+}
+
+// buffers has room for a read, and for the bytes that it should yield.
+type buffers struct{ got, want [1 << 20]byte }
+
+var spareBuffers = sync.Pool{New: func() any { return new(buffers) }}
+
+// compare reads to the end, and compares that with the object's content.
+func compare(r io.Reader, key string, size int64) error {
+	return compareWith(r, key, contentOf(key, size), size)
+}
+
+func compareWith(r io.Reader, key string, want *rig.Content, size int64) error {
+	b := spareBuffers.Get().(*buffers)
+	defer spareBuffers.Put(b)
+	for off := int64(0); ; {
+		n, err := r.Read(b.got[:])
+		if off+int64(n) > size {
+			return fmt.Errorf("%s has more than %d bytes", key, size)
+		}
+		if wrong := want.Check(b.got[:n], off, b.want[:]); wrong != nil {
+			return fmt.Errorf("%s: %w", key, wrong)
+		}
+		switch off += int64(n); {
+		case err == nil:
+		case !errors.Is(err, io.EOF):
+			return fmt.Errorf("%s: %w", key, err)
+		case off < size:
+			return fmt.Errorf("%s has %d bytes, want %d", key, off, size)
+		default:
+			return nil
+		}
+	}
 }
 
 // env is the environment of a millrace that uses the store through the proxy.
@@ -322,15 +405,5 @@ func compareFile(path, key string, size int64) error {
 	if err := unix.Fadvise(int(f.Fd()), 0, 0, unix.FADV_DONTNEED); err != nil {
 		return errors.Join(err, f.Close())
 	}
-	got, err := io.ReadAll(f)
-	if err = errors.Join(err, f.Close()); err != nil {
-		return fmt.Errorf("%s: %w", key, err)
-	}
-	if int64(len(got)) != size {
-		return fmt.Errorf("%s has %d bytes, want %d", key, len(got), size)
-	}
-	if err := rig.NewContent(key, size).Check(got, 0, make([]byte, size)); err != nil {
-		return fmt.Errorf("%s: %w", key, err)
-	}
-	return nil
+	return errors.Join(compare(f, key, size), f.Close())
 }

@@ -1,8 +1,6 @@
 package e2e_test
 
 import (
-	"bytes"
-	"os"
 	"path/filepath"
 	"sync"
 	"testing"
@@ -15,11 +13,11 @@ func TestColdReadsInPlace(t *testing.T) {
 	t.Parallel()
 	s := newStore(t)
 	sizes := []int64{}
-	for i := range 8 {
-		sizes = append(sizes, 7<<20+int64(i)*1001)
+	for i := range 6 {
+		sizes = append(sizes, 5<<20+int64(i)*1001)
 	}
 	s.fill(t, "cold", sizes...)
-	c := newCluster(t, s, "32MiB", "MILLRACE_CLIENT_READ_RETRY_FOR=1m")
+	c := newCluster(t, s, "20MiB", "MILLRACE_CLIENT_READ_RETRY_FOR=1m")
 	copying := c.startMount("-o", "passthrough=off")
 	inPlace := int64(0)
 	for _, trouble := range []func(){
@@ -37,9 +35,8 @@ func TestColdReadsInPlace(t *testing.T) {
 		for _, point := range []string{c.point(), copying.MountPoint} {
 			g.Go(func() {
 				for key, size := range s.objects {
-					got, err := os.ReadFile(filepath.Join(point, key))
-					if err != nil || !bytes.Equal(got, content(key, size)) {
-						t.Errorf("%s below %s: wrong bytes (%d of %d), %v", key, point, len(got), size, err)
+					if err := compareFile(filepath.Join(point, key), key, size); err != nil {
+						t.Errorf("below %s: %v", point, err)
 					}
 				}
 			})

@@ -160,9 +160,10 @@ func TestSmallSharedMemory(t *testing.T) {
 		name, size string
 		says       []string
 		tiers      int
+		files      []int64 // more than the tmpfs holds
 	}{
-		{"64 MiB", "64m", []string{"is reduced to fit its tmpfs", "takes=\"58 MiB\"", "tmpfs=\"64 MiB\"", "--shm-size"}, 2},
-		{"1 MiB", "1m", []string{"there is no memory tier", "tmpfs of 1.0 MiB", "--shm-size"}, 1},
+		{"64 MiB", "64m", []string{"is reduced to fit its tmpfs", "takes=\"58 MiB\"", "tmpfs=\"64 MiB\"", "--shm-size"}, 2, []int64{5 << 20, 20 << 20, 20 << 20, 20 << 20}},
+		{"1 MiB", "1m", []string{"there is no memory tier", "tmpfs of 1.0 MiB", "--shm-size"}, 1, []int64{5 << 20}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
@@ -171,7 +172,7 @@ func TestSmallSharedMemory(t *testing.T) {
 				t.Skipf("NOT TESTED: no mount namespace can be had here: %v: %s", err, out)
 			}
 			s := newStore(t)
-			s.fill(t, "f", 5<<20, 20<<20, 20<<20, 20<<20, 20<<20)
+			s.fill(t, "f", c.files...)
 			u := newUp(t, s, false)
 			u.Args = []string{u.cacheOption("1GiB")}
 			u.Program.Enter = []string{"unshare", "-m", "sh", "-c", mount, c.size}

@@ -20,8 +20,8 @@ import (
 )
 
 // newNativeSite starts `up native:`. A second mount stands in for the under-store, so
-// site.stores checks that another host sees each close.
-func newNativeSite(t *testing.T) *site {
+// site.stores checks that another host sees each close. wrap is a command that runs `up`.
+func newNativeSite(t *testing.T, wrap ...string) *site {
 	t.Helper()
 	segments, err := os.MkdirTemp("/var/tmp", "millrace") //nolint:usetesting // t.TempDir may be a tmpfs, which is refused
 	must.OK(t, err)
@@ -31,6 +31,7 @@ func newNativeSite(t *testing.T) *site {
 	env := []string{"MILLRACE_WORKER_DURABLE_DIR=" + segments, "MILLRACE_GATEWAY_S3_CREDENTIALS_FILE=" + keys, "MILLRACE_GATEWAY_S3_BUCKETS=native=/s3"}
 	s := &site{t: t, native: true, up: newUpOf(t, "native:", env, true, "--mount-opt", "allow_other")}
 	s.up.Args = append(s.up.Args, s.up.cacheOption("2GiB"))
+	s.up.Program.Enter = wrap
 	s.up.start()
 	s.local = s.mountAgain("").up.MountPoint
 	return s

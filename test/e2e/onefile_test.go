@@ -126,8 +126,8 @@ func grownFileIsMapped(s *site) {
 func (s *site) maps(m *mapper, name, text string) {
 	s.t.Helper()
 	f := s.open(name, os.O_RDONLY, "")
-	got, err := m.read(f, int64(len(text)), 0, int64(len(text)))
-	s.ok(errors.Join(err, sameText(name, got, text), f.Close()))
+	got := make([]byte, len(text))
+	s.ok(errors.Join(m.readAt(f, int64(len(text)), got, 0), sameText(name, got, text), f.Close()))
 }
 
 // readersOutliveEdits reads a file that is not cached, while another host commits its head without a pause.

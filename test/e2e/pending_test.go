@@ -25,11 +25,16 @@ type backlogged struct {
 	bucket *store
 }
 
-func startBacklogged(t *testing.T, mounted bool, args ...string) backlogged {
+func newBacklogged(t *testing.T, mounted bool, args ...string) backlogged {
 	t.Helper()
 	s := newStore(t)
 	env := append(s.env(), "MILLRACE_FUSE_UNMOUNT_TIMEOUT=100ms") // for files that stay open
-	b := backlogged{newUpOf(t, s.URI(""), env, mounted, append(args, "--ufs-opt=write=back")...), s}
+	return backlogged{newUpOf(t, s.URI(""), env, mounted, append(args, "--ufs-opt=write=back")...), s}
+}
+
+func startBacklogged(t *testing.T, mounted bool, args ...string) backlogged {
+	t.Helper()
+	b := newBacklogged(t, mounted, args...)
 	b.start()
 	return b
 }

@@ -2,11 +2,11 @@ package e2e_test
 
 import (
 	"errors"
-	"fmt"
 	"maps"
 	"path/filepath"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"golang.org/x/sync/errgroup"
 
@@ -112,30 +112,44 @@ func (c *cluster) readAll(s *store) {
 // background is readers that go on, with every byte checked, until they are
 // stopped.
 type background struct {
-	t     *testing.T
-	group errgroup.Group
-	quit  atomic.Bool
-	reads atomic.Int64
+	t      *testing.T
+	group  errgroup.Group
+	quit   atomic.Bool
+	rounds chan struct{} // gets a value after each round of reads
 }
 
+const (
+	backgroundReaders, readsPerRound = 4, 3
+	// spareRounds are read at full speed after more has returned, to meet the fault that follows.
+	spareRounds = 8
+)
+
 // readInBackground starts readers. An error that allowed says true to ends one
-// quietly; nil allows none.
+// quietly; nil allows none. Those that must outlast faults slow down while the test
+// waits for something else.
 func readInBackground(t *testing.T, root string, objects map[string]int64, allowed func(error) bool) *background {
 	t.Helper()
-	b, own := &background{t: t}, maps.Clone(objects)
+	b, own := &background{t: t, rounds: make(chan struct{}, spareRounds)}, maps.Clone(objects)
+	pause := 100 * time.Millisecond
+	if allowed != nil {
+		pause = 0
+	}
 	seeds := testmode.Rand(t)
-	for range 4 {
+	for range backgroundReaders {
 		seed := seeds.Uint64()
 		b.group.Go(func() error {
+			defer b.quit.Store(true)
 			for ; !b.quit.Load(); seed++ {
-				if err := randomReads(root, own, seed, 3); err != nil {
-					b.quit.Store(true)
+				if err := randomReads(root, own, seed, readsPerRound); err != nil {
 					if allowed != nil && allowed(err) {
 						return nil
 					}
 					return err
 				}
-				b.reads.Add(3)
+				select {
+				case b.rounds <- struct{}{}:
+				case <-time.After(pause):
+				}
 			}
 			return nil
 		})
@@ -145,15 +159,18 @@ func readInBackground(t *testing.T, root string, objects map[string]int64, allow
 }
 
 // more waits until that many more reads are done.
-func (b *background) more(n int64) {
+func (b *background) more(n int) {
 	b.t.Helper()
-	want := b.reads.Load() + n
-	eventually(b.t, "readers go on", func() error {
-		if got := b.reads.Load(); got < want && !b.quit.Load() {
-			return fmt.Errorf("%d reads of %d", got, want)
+	ctx := bounded(b.t)
+	earlier := len(b.rounds) + backgroundReaders
+	for n += earlier * readsPerRound; n > 0 && !b.quit.Load(); {
+		select {
+		case <-b.rounds:
+			n -= readsPerRound
+		case <-time.After(process.Poll):
+			must.OK(b.t, ctx.Err())
 		}
-		return nil
-	})
+	}
 }
 
 // stop ends the readers and returns what they saw.

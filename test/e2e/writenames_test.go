@@ -8,6 +8,7 @@ import (
 	"os"
 	"strconv"
 	"strings"
+	"sync"
 	"sync/atomic"
 
 	"golang.org/x/sync/errgroup"
@@ -33,7 +34,7 @@ func uncommittedFilesHaveNames(s *site) {
 }
 
 // longText is more than an open reads by itself.
-func longText() string { return string(content("long", 5<<20)) }
+var longText = sync.OnceValue(func() string { return string(content("long", 5<<20)) })
 
 func openFilesAreRenamed(s *site) {
 	long := longText()

@@ -1,6 +1,7 @@
 package e2e_test
 
 import (
+	"bytes"
 	"cmp"
 	"errors"
 	"fmt"
@@ -118,9 +119,16 @@ func (s *site) write(f *os.File, text string) {
 // reads requires that an open file has a text.
 func (s *site) reads(f *os.File, want string) {
 	s.t.Helper()
-	got, err := io.ReadAll(io.NewSectionReader(f, 0, 1<<40))
-	s.ok(err)
-	s.ok(sameText(f.Name(), got, want))
+	s.ok(yields(f.Name(), io.NewSectionReader(f, 0, 1<<40), want))
+}
+
+// yields says whether a reader has a text up to its end.
+func yields(name string, r io.Reader, want string) error {
+	got := bytes.NewBuffer(make([]byte, 0, len(want)+bytes.MinRead))
+	if _, err := got.ReadFrom(r); err != nil {
+		return err
+	}
+	return sameText(name, got.Bytes(), want)
 }
 
 func sameText(name string, got []byte, want string) error {
@@ -150,8 +158,7 @@ func (s *site) stores(name, want string) error {
 		return err
 	}
 	defer object.Body.Close()
-	got, err := io.ReadAll(object.Body)
-	return cmp.Or(err, sameText("the stored "+key, got, want))
+	return yields("the stored "+key, object.Body, want)
 }
 
 // has requires a text in the under-store and in the mount, at once.
