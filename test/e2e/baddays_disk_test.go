@@ -267,7 +267,7 @@ func TestCacheDirectoryOnOverlayfs(t *testing.T) {
 	s := newStore(t)
 	mixedObjects(t, s)
 	u := newUp(t, s, true)
-	u.Args = []string{"--cache=" + filepath.Join(disk, "cache") + ":8MiB"}
+	u.Args = []string{"--cache=" + filepath.Join(disk, "cache") + ":4MiB"}
 	u.start()
 	readConcurrently(t, u.MountPoint, s.objects, 30)
 	u.readAll(s)

@@ -266,7 +266,7 @@ func readOn(t *testing.T, r io.Reader, want []byte) (n int, err error) {
 // there now.
 func TestObjectChangesWhileItIsRead(t *testing.T) {
 	t.Parallel()
-	const size = 48 << 20
+	const size = 16 << 20 // twice what cat reads at once and the worker fetches ahead
 	const start = 1 << 20
 	first, second := versions(size)
 	for _, c := range []struct {
@@ -288,6 +288,7 @@ func TestObjectChangesWhileItIsRead(t *testing.T) {
 				s.Put(t, key, first)
 			}
 			u := newUp(t, s, true, "--ufs-opt", "ttl=1h") // time alone must not help
+			u.env = append(u.env, "MILLRACE_WORKER_READAHEAD_MAX=4MiB")
 			u.start()
 
 			f, err := os.Open(filepath.Join(u.MountPoint, "mount"))

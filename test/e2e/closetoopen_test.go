@@ -55,6 +55,7 @@ func TestCloseToOpen(t *testing.T) {
 			if kind == "local" {
 				closeToOpenOfAttributes(s, others)
 			}
+			timesOfDirectories(s, others)
 		})
 	}
 }

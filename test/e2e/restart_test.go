@@ -20,7 +20,7 @@ import (
 // holds.
 func mixedObjects(t *testing.T, s *store) {
 	t.Helper()
-	s.fill(t, "large", 9<<20+1, 5<<20-3)
+	s.fill(t, "large", 9<<19+1, 5<<19-3)
 	small := make([]int64, 30)
 	for i := range small {
 		small[i] = int64(1 + i*i*331%(200<<10))
@@ -34,7 +34,7 @@ func TestWorkerRestartsUnderReaders(t *testing.T) {
 	t.Parallel()
 	s := newStore(t)
 	mixedObjects(t, s)
-	c := newCluster(t, s, "8MiB") // less than the data: fills and evictions go on
+	c := newCluster(t, s, "4MiB") // less than the data: fills and evictions go on
 	r := readInBackground(t, c.point(), s.objects, nil)
 	for _, keepPorts := range []bool{true, false} {
 		for _, end := range []func(){c.worker.stop, c.worker.Kill} {
