@@ -64,6 +64,7 @@ func readWhole(tb testing.TB, c *localtest.Conn, items []object) (all [][]byte, 
 // Every byte of files of all sizes comes, at first from the under-store, then from the
 // cached files by descriptors; and with bytes as names.
 func TestEveryByte(t *testing.T) {
+	t.Parallel()
 	s := newSite(t, "1GiB")
 	want := map[string][]byte{}
 	for i, size := range []int64{0, 1, 1000, 2048, 100_000, 256 << 10, 256<<10 + 1, 5 << 20, 40 << 20} {
@@ -129,6 +130,7 @@ func TestEveryByte(t *testing.T) {
 
 // A version that is gone is stale by its ticket, and the path has the new one.
 func TestVersionThatIsGone(t *testing.T) {
+	t.Parallel()
 	s := newSite(t, "64MiB", "freshness=always")
 	s.write(t, "/a", "first", 100_000)
 	c := s.dial(t)
@@ -157,6 +159,7 @@ func TestVersionThatIsGone(t *testing.T) {
 // A program keeps descriptors of more than the cache has space for. It hears which are
 // wanted back, and as it closes them, others are cached in their place.
 func TestRecallsLetTheCacheEvict(t *testing.T) {
+	t.Parallel()
 	const files, size = 9, 4 << 20
 	s := newSite(t, "24MiB")
 	for i := range files {
@@ -240,6 +243,7 @@ func TestRecallsLetTheCacheEvict(t *testing.T) {
 
 // Who loads a file has its descriptor at once, also if it was not cached a moment ago.
 func TestOpenBehindALoad(t *testing.T) {
+	t.Parallel()
 	s := newSite(t, "64MiB")
 	s.write(t, "/a", "a", 5<<20)
 	settle()

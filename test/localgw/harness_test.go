@@ -42,11 +42,16 @@ type site struct {
 	socket string
 }
 
-// newSite starts one master, one worker and a gateway. workerTOML is put into the
-// worker's configuration.
+// newSite starts one master, one worker and a gateway. options are those of the under-store.
 func newSite(tb testing.TB, cache string, options ...string) *site {
 	tb.Helper()
-	c, err := harness.New(harness.Config{Binary: binary, Dir: tb.TempDir(), Masters: 1, Workers: 1, Cache: cache})
+	return newSiteWith(tb, nil, cache, options...)
+}
+
+// newSiteWith is newSite with variables for the master and the worker.
+func newSiteWith(tb testing.TB, env []string, cache string, options ...string) *site {
+	tb.Helper()
+	c, err := harness.New(harness.Config{Binary: binary, Dir: tb.TempDir(), Masters: 1, Workers: 1, Cache: cache, Env: env})
 	must.OK(tb, err)
 	c.EndWith(tb)
 	ctx, cancel := context.WithTimeout(tb.Context(), waitTimeout)

@@ -114,11 +114,11 @@ func (u localUser) speakRaft(ctx context.Context) error {
 }
 
 func TestLocalUsersWithoutSecurity(t *testing.T) {
+	t.Parallel()
 	testenv.Require(t, testenv.Root)
 	const reader, writer, admin = 61001, 61002, 61003
-	t.Setenv("MILLRACE_GATEWAY_WRITE_UIDS", fmt.Sprint(writer))
-	t.Setenv("MILLRACE_SECURITY_ADMIN_UIDS", fmt.Sprint(admin))
-	s := newSite(t, "256MiB", "write=through", "ttl=100ms")
+	env := []string{fmt.Sprint("MILLRACE_GATEWAY_WRITE_UIDS=", writer), fmt.Sprint("MILLRACE_SECURITY_ADMIN_UIDS=", admin)}
+	s := newSiteWith(t, env, "256MiB", "write=through", "ttl=100ms")
 	s.write(t, "d/f", "f", 10)
 	must.OK(t, errors.Join(os.Chmod(s.source, 0o777), os.Chmod(s.source+"/d/f", 0o644)))
 	s.run(t, "sync", "/")

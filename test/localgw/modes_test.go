@@ -105,7 +105,10 @@ func TestModesByEveryWayIn(t *testing.T) {
 		"mount":   func(_ *testing.T, uid int) wayIn { return byKernel(t.Context(), point, uid) },
 		"command": s.byCommand, "socket": s.bySocket, "S3": s.byS3, "WebHDFS": s.byWebHDFS, "console": s.byConsole, "data-port": s.byDataPort,
 	} {
-		t.Run(name, func(t *testing.T) { s.tryRows(t, name, open) })
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s.tryRows(t, name, open)
+		})
 	}
 	t.Run("ACLs", s.testACLs)
 	t.Run("jobs", s.testJobs)
@@ -137,6 +140,7 @@ func TestIgnoredModes(t *testing.T) {
 }
 
 func (s *modeSite) testJobs(t *testing.T) {
+	t.Parallel()
 	for _, store := range []string{"native", "dir", "back"} {
 		from, to := "/"+store+"/jobs", "/native/of-"+store
 		s.plant(t, from)

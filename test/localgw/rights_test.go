@@ -60,6 +60,7 @@ var changes = []struct {
 type wayIn map[string]func(p, to string) error
 
 func TestEveryChangeByEveryWayIn(t *testing.T) {
+	t.Parallel()
 	testenv.Require(t, testenv.Fuse)
 	ctx, cancel := context.WithTimeout(t.Context(), 3*waitTimeout)
 	defer cancel()
@@ -95,6 +96,7 @@ func TestEveryChangeByEveryWayIn(t *testing.T) {
 
 // The gateway may make any link. It must not lend that right to a user who moves one.
 func TestMovedLinkStaysWithinTheGrants(t *testing.T) {
+	t.Parallel()
 	ctx := t.Context()
 	s := newSecuredSite(ctx, t, "--ufs-opt", "write=through")
 	s.write(t, "own/f", "f", 10)

@@ -117,6 +117,7 @@ func says(t *testing.T, got any, want string) {
 }
 
 func TestWhoMayReadAIsRefusedB(t *testing.T) {
+	t.Parallel()
 	ctx, cancel := context.WithTimeout(t.Context(), 3*waitTimeout)
 	defer cancel()
 	s := newSecuredSite(ctx, t)
