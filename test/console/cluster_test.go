@@ -59,12 +59,13 @@ type spec struct {
 		Schemas map[string]*jsonschema.Schema `json:"schemas"`
 	} `json:"components"`
 
-	succeeded map[string]bool // by method and route
+	succeeded map[string]bool                 // by method and route
+	resolved  map[string]*jsonschema.Resolved // by the schema's JSON: resolving costs far more than a call
 }
 
 // readSpec also forbids fields that the file does not name.
 func readSpec() *spec {
-	s := &spec{succeeded: map[string]bool{}}
+	s := &spec{succeeded: map[string]bool{}, resolved: map[string]*jsonschema.Resolved{}}
 	must(0, json.Unmarshal(bytes.ReplaceAll(must(console.OpenAPI()), []byte("#/components/schemas"), []byte("#/$defs")), s))
 	for _, schema := range s.Components.Schemas {
 		schema.AdditionalProperties = &jsonschema.Schema{Not: &jsonschema.Schema{}}
@@ -96,12 +97,16 @@ func (s *spec) check(resp *http.Response, body string) error {
 	default:
 		return fmt.Errorf("%s of %s is not described", resp.Status, contentType)
 	}
-	content.Schema.Defs = s.Components.Schemas
+	schema := string(must(json.Marshal(&content.Schema)))
+	if s.resolved[schema] == nil {
+		content.Schema.Defs = s.Components.Schemas
+		s.resolved[schema] = must(content.Schema.Resolve(nil))
+	}
 	var v any
 	if err := json.Unmarshal([]byte(body), &v); err != nil {
 		return err
 	}
-	return must(content.Schema.Resolve(nil)).Validate(v)
+	return s.resolved[schema].Validate(v)
 }
 
 func start(t *testing.T, configure func(*launch.Settings)) cluster {

@@ -206,11 +206,15 @@ func (n *node) startContainer() (stop func()) {
 
 // mountProcesses returns the children of the mounter.
 func (n *node) mountProcesses() (pids []int) {
-	files, err := filepath.Glob("/proc/[0-9]*/status")
+	files, err := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/children", n.mounter.PID()))
 	n.must(err)
 	for _, file := range files {
-		if text, _ := os.ReadFile(file); strings.Contains(string(text), fmt.Sprintf("\nPPid:\t%d\n", n.mounter.PID())) {
-			pid, err := strconv.Atoi(filepath.Base(filepath.Dir(file)))
+		text, err := os.ReadFile(file)
+		if !errors.Is(err, os.ErrNotExist) && !errors.Is(err, unix.ESRCH) { // a thread may end
+			n.must(err)
+		}
+		for one := range strings.FieldsSeq(string(text)) {
+			pid, err := strconv.Atoi(one)
 			n.must(err)
 			pids = append(pids, pid)
 		}

@@ -19,8 +19,7 @@ import (
 
 	"millrace/internal/must"
 	"millrace/internal/testenv"
-	"millrace/internal/wait"
-	"millrace/launch/process"
+	"millrace/test/harness"
 	"millrace/test/hosts"
 )
 
@@ -235,15 +234,10 @@ func content(t *testing.T, m *machine) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
 	defer cancel()
-	for {
+	must.OK(t, harness.Until(ctx, func() error {
 		_, err := m.sh(ctx, "millrace --config /etc/millrace.toml doctor")
-		if err == nil {
-			return
-		}
-		if wait.For(ctx, process.Poll) != nil {
-			t.Fatal(err)
-		}
-	}
+		return err
+	}))
 }
 
 // explain shows what the services of a test that failed have logged.
