@@ -13,6 +13,7 @@ import (
 	"go.etcd.io/bbolt"
 	"golang.org/x/sys/unix"
 
+	"millrace/internal/must"
 	"millrace/internal/testenv"
 	"millrace/internal/testmode"
 )
@@ -205,6 +206,8 @@ func TestCacheDirectoryFails(t *testing.T) {
 			t.Parallel()
 			s := newStore(t)
 			mixedObjects(t, s)
+			const cold = "cold/f" // the mount may read the others by descriptors that it has kept
+			s.Put(t, cold, content(cold, 1<<20))
 			disk := mountFS(t, "tmpfs", "size=64m,mode=700")
 			u := newUp(t, s, true)
 			cache := filepath.Join(disk, "cache")
@@ -232,16 +235,20 @@ func TestCacheDirectoryFails(t *testing.T) {
 			})
 			u.dirState(cache, "failed")
 			u.readAll(s)
+			must.OK(t, compareFile(filepath.Join(u.MountPoint, cold), cold, 1<<20))
 			if got := u.cached().CachedBytes; tc.alone == (got > 0) {
 				t.Errorf("%d bytes are cached without the directory", got)
 			}
 			repair()
 			u.dirState(cache, "ok")
 			reads.stop()
-			u.readAll(s)
-			if got := u.cached().CachedBytes; got < cached {
-				t.Errorf("%d bytes are cached in the end, there were %d", got, cached)
-			}
+			eventually(t, "the mount has given up its descriptors, and all is cached again", func() error {
+				u.readAll(s)
+				if got := u.cached().CachedBytes; got < cached {
+					return fmt.Errorf("%d bytes are, there were %d", got, cached)
+				}
+				return nil
+			})
 			log := u.Log()
 			if strings.Count(log, "cache directory is out of service") != 1 || !strings.Contains(log, cache) {
 				t.Errorf("the log tells of it not once, or not of what:\n%s", log)
