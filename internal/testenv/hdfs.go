@@ -14,6 +14,7 @@ import (
 	"path/filepath"
 	"strconv"
 	"strings"
+	"sync"
 	"syscall"
 	"testing"
 	"time"
@@ -35,6 +36,7 @@ type HDFS struct {
 
 	script string
 	dir    string
+	java   jvm
 	guard  *exec.Cmd
 	hold   io.Closer // the guard ends HDFS when it is closed
 }
@@ -83,7 +85,7 @@ func (h *HDFS) ConfDir() string { return filepath.Join(h.dir, "conf") }
 // Activate makes the NameNode, "nn" or "nn2", the active one.
 func (h *HDFS) Activate(ctx context.Context, daemon string) error {
 	cmd := exec.CommandContext(ctx, "bash", h.script, "activate", h.dir, daemon)
-	cmd.Env = append(os.Environ(), "HADOOP_USER_NAME="+hdfsUser)
+	cmd.Env = h.env()
 	if out, err := cmd.CombinedOutput(); err != nil {
 		return fmt.Errorf("make %s active: %w: %s", daemon, err, out)
 	}
@@ -95,7 +97,7 @@ func (h *HDFS) Activate(ctx context.Context, daemon string) error {
 // where it is. It ends with HDFS.
 func (h *HDFS) StartRouter(ctx context.Context, mounts ...string) (url string, err error) {
 	cmd := exec.CommandContext(ctx, "bash", append([]string{h.script, "router", h.dir}, mounts...)...)
-	cmd.Env = hdfsEnv()
+	cmd.Env = h.env()
 	var stderr strings.Builder
 	cmd.Stderr = &stderr
 	out, err := cmd.Output()
@@ -106,7 +108,7 @@ func (h *HDFS) StartRouter(ctx context.Context, mounts ...string) (url string, e
 }
 
 // LaunchHDFS starts an HDFS with a directory of its own, which goes with it,
-// and returns when it takes writes, some 20 s later. properties are Hadoop's,
+// and returns when it takes writes. properties are Hadoop's,
 // KEY=VALUE. It runs until Stop is called or this process ends.
 func LaunchHDFS(ctx context.Context, dataNodes int, properties ...string) (*HDFS, error) {
 	return LaunchHDFSAt(ctx, localhost, dataNodes, properties...)
@@ -122,16 +124,23 @@ func launchHDFS(ctx context.Context, host string, dataNodes int, options []strin
 	if err != nil {
 		return nil, err
 	}
+	jars, err := hdfsJars()
+	if err != nil {
+		return nil, err
+	}
 	dir, err := os.MkdirTemp("", "millrace-hdfs-")
 	if err != nil {
 		return nil, err
 	}
 	h := &HDFS{script: script, dir: dir}
-	if err := h.watch(ctx); err != nil {
+	if h.java, err = newJVM(jars, dir); err == nil {
+		err = h.watch(ctx)
+	}
+	if err != nil {
 		return nil, errors.Join(err, os.RemoveAll(dir))
 	}
 	if err := h.launch(ctx, host, dataNodes, options); err != nil {
-		return nil, errors.Join(err, h.Stop())
+		return nil, errors.Join(err, h.hold.Close(), h.guard.Wait())
 	}
 	return h, nil
 }
@@ -161,7 +170,7 @@ func (h *HDFS) launch(ctx context.Context, host string, dataNodes int, options [
 		args = append(args, options...)
 		output = child.NewTail(outputTail)
 		cmd := exec.CommandContext(ctx, "bash", args...)
-		cmd.Env = hdfsEnv()
+		cmd.Env = h.env()
 		cmd.Stdout, cmd.Stderr = output, output
 		p, err := child.Start(cmd)
 		if err != nil {
@@ -183,16 +192,16 @@ func (h *HDFS) launch(ctx context.Context, host string, dataNodes int, options [
 	return fmt.Errorf("%s", output)
 }
 
-// hdfsEnv is the environment of the script: on a busy machine four Java
-// programs take minutes to start. They live too briefly for the optimizing
-// compiler to pay.
-func hdfsEnv() []string {
-	return append(os.Environ(), "JDK_JAVA_OPTIONS=-XX:TieredStopAtLevel=1", "HDFS_HEAP=128m", "HDFS_WAIT=300", "HADOOP_USER_NAME="+hdfsUser)
+// env is the environment of the script: on a busy machine four Java programs
+// take minutes to start.
+func (h *HDFS) env() []string {
+	return append(os.Environ(), `JDK_JAVA_OPTIONS="`+strings.Join(h.java.options(), `" "`)+`"`,
+		"HDFS_HEAP=128m", "HDFS_LOG=WARN", "HDFS_WAIT=300", "HADOOP_USER_NAME="+hdfsUser)
 }
 
 // Stop ends the daemons and removes their data.
 func (h *HDFS) Stop() error {
-	return errors.Join(h.hold.Close(), h.guard.Wait())
+	return errors.Join(h.java.keepClasses(), h.hold.Close(), h.guard.Wait())
 }
 
 // Address returns where the NameNode listens.
@@ -233,7 +242,7 @@ func (h *HDFS) PID(daemon string) (int, error) {
 // Revive starts the daemons that died, and returns when all serve.
 func (h *HDFS) Revive(ctx context.Context) error {
 	cmd := exec.CommandContext(ctx, "bash", h.script, "start", h.dir)
-	cmd.Env = hdfsEnv()
+	cmd.Env = h.env()
 	out, err := cmd.CombinedOutput()
 	if err != nil {
 		return fmt.Errorf("%w\n%s", err, out)
@@ -338,25 +347,24 @@ func hdfsScript() (string, error) {
 	}
 }
 
-// checkHDFS sees that HDFS can be started: there is Java, and the jars are
-// there or can be had.
-func checkHDFS() error {
-	java := "java"
-	if home := os.Getenv("JAVA_HOME"); home != "" {
-		java = filepath.Join(home, "bin", "java")
-	}
-	if _, err := exec.LookPath(java); err != nil {
-		return err
+// hdfsJars returns the directory of the jars if HDFS can be started: there is
+// Java, and the jars are there or can be had.
+var hdfsJars = sync.OnceValues(func() (string, error) { //nolint:gochecknoglobals // the answer is the same for all tests
+	if _, err := exec.LookPath(javaProgram()); err != nil {
+		return "", err
 	}
 	script, err := hdfsScript()
 	if err != nil {
-		return err
+		return "", err
 	}
 	const timeout = 5 * time.Minute
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
-	if out, err := exec.CommandContext(ctx, "bash", script, "jars").CombinedOutput(); err != nil {
-		return fmt.Errorf("the jars of Hadoop: %w: %s", err, out)
+	cmd, log := exec.CommandContext(ctx, "bash", script, "jars"), child.NewTail(outputTail)
+	cmd.Stderr = log
+	out, err := cmd.Output()
+	if err != nil {
+		return "", fmt.Errorf("the jars of Hadoop: %w: %s", err, log)
 	}
-	return nil
-}
+	return strings.TrimSpace(string(out)), nil
+})

@@ -94,7 +94,8 @@ func (n Need) Missing() error {
 		_, err := condaBinary(string(n))
 		return err
 	case HadoopFS:
-		return checkHDFS()
+		_, err := hdfsJars()
+		return err
 	case Fuse:
 		return checkFuse()
 	case Root:

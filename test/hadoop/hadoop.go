@@ -42,8 +42,8 @@ type Java struct {
 	// Env is added to the environment, and Options are those of the JVM.
 	Env, Options []string
 
-	// Dir is on the class path.
-	Dir string
+	// The class path has the jars in the directory Jars, and then Dir.
+	Jars, Dir string
 
 	classPath string
 }
@@ -78,7 +78,7 @@ func New(ctx context.Context, set, dir string, properties map[string]string) (*J
 	if err != nil {
 		return nil, err
 	}
-	j := &Java{Dir: dir, classPath: dir + ":" + jars + "/*"}
+	j := &Java{Dir: dir, Jars: jars, classPath: jars + "/*:" + dir}
 	return j, errors.Join(os.WriteFile(filepath.Join(dir, "core-site.xml"), text, 0o600), j.unpack("log4j.properties"))
 }
 

@@ -186,7 +186,7 @@ func newJava(t *testing.T, set string, properties map[string]string) java {
 	testenv.Require(t, testenv.HadoopFS)
 	j, err := hadoop.New(t.Context(), set, t.TempDir(), properties)
 	must.OK(t, err)
-	j.Options = []string{"-XX:TieredStopAtLevel=1"}
+	j.Options = testenv.JVMOptions(t, j.Jars)
 	return java{j}
 }
 
