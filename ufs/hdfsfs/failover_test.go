@@ -18,6 +18,7 @@ import (
 // the NameNodes are is in Hadoop's own configuration.
 func TestFailOver(t *testing.T) {
 	testmode.Long(t)
+	t.Parallel()
 	h := testenv.StartHDFSPair(t, 1)
 	want := random(1, 3*blockSize)
 	if err := testenv.PutHDFS(h.Client(t), "/d/f", want, blockSize, 1); err != nil {
@@ -54,6 +55,7 @@ func TestFailOver(t *testing.T) {
 					return
 				}
 				done.Add(1)
+				time.Sleep(10 * time.Millisecond) // the transitions need the processors
 			}
 		})
 	}

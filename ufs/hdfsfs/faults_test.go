@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"math/rand/v2"
 	"net"
@@ -25,6 +24,7 @@ import (
 	"millrace/internal/testenv"
 	"millrace/internal/testmode"
 	"millrace/ufs"
+	"millrace/ufs/ufstest"
 )
 
 // random returns n bytes that are another for each seed.
@@ -49,7 +49,7 @@ func readAll(ctx context.Context, s *Store, o ufs.Object, e block.Extent) ([]byt
 	if err != nil {
 		return nil, err
 	}
-	got, err := io.ReadAll(r)
+	got, err := ufstest.ReadAll(r, e.Length)
 	return got, errors.Join(err, r.Close())
 }
 

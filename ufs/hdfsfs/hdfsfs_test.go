@@ -20,8 +20,8 @@ import (
 	"millrace/ufs/ufstest"
 )
 
-// shared is the HDFS of this package's tests, started by the first of them:
-// a start takes some 20 s.
+// shared is the HDFS of this package's tests, started by the first of them.
+// Those that stop a daemon are not parallel.
 var shared struct {
 	once sync.Once
 	hdfs *testenv.HDFS

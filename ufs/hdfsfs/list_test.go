@@ -104,6 +104,7 @@ func fileStatus(kind uint64, name string) []byte {
 // TestFailOverInAList hands over to another NameNode between two calls of a long
 // listing, where the library repeats a request by itself: each name comes once.
 func TestFailOverInAList(t *testing.T) {
+	t.Parallel()
 	const files, piece = 2*batch + 500, 300
 	want := make([]string, files)
 	for i := range want {
@@ -158,6 +159,7 @@ func TestFailOverInAList(t *testing.T) {
 // TestOddEntries has entries that no test can make in a real HDFS: symbolic
 // links, which its server does not allow, and a name that is not UTF-8.
 func TestOddEntries(t *testing.T) {
+	t.Parallel()
 	const isLink = 3
 	s, err := open(ufs.Config{URI: "hdfs://" + fakeNameNode(t, func(method string, request []byte) ([]byte, string) {
 		switch src := string(field(request, 1).message); {
@@ -208,6 +210,7 @@ func story(t *testing.T, s *Store, opts ufs.ListOptions) []string {
 // TestLeftOut has directories that may not be read, and a snapshot, which is no
 // part of the tree.
 func TestLeftOut(t *testing.T) {
+	t.Parallel()
 	c := newCluster(t)
 	for _, name := range []string{"a/1", "a/no/1", "a/no-1", "a/2", "no/1", "z"} {
 		c.put(t, name, []byte(name), 1)
@@ -253,6 +256,7 @@ func TestLeftOut(t *testing.T) {
 // TestRouter has directories that only a Router knows: those above the mount
 // points of its table.
 func TestRouter(t *testing.T) {
+	t.Parallel()
 	c := newCluster(t)
 	c.put(t, "real/f", []byte("one"), 1)
 	c.put(t, "other/g", []byte("two"), 1)

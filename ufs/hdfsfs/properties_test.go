@@ -71,6 +71,7 @@ const (
 )
 
 func TestReplacementKeepsACL(t *testing.T) {
+	t.Parallel()
 	for _, dirACL := range []string{"user::rwx,group::r-x,other::r-x", defaultACL} {
 		c := newCluster(t)
 		w, _ := c.writing(t, nil)
@@ -87,6 +88,7 @@ func TestReplacementKeepsACL(t *testing.T) {
 }
 
 func TestDefaultACLLimitsWhatIsNew(t *testing.T) {
+	t.Parallel()
 	c := newCluster(t)
 	w, _ := c.writing(t, nil)
 	c.setACL(t, "", defaultACL)
@@ -101,6 +103,7 @@ func TestDefaultACLLimitsWhatIsNew(t *testing.T) {
 
 // ACLs that were set stay in force when they are disabled, and cannot be read.
 func TestWriteWithACLsAndPoliciesDisabled(t *testing.T) {
+	t.Parallel()
 	c := newCluster(t)
 	w := c.intercepted(t, func(c *call) {
 		switch c.method {
@@ -125,6 +128,7 @@ func TestWriteWithACLsAndPoliciesDisabled(t *testing.T) {
 }
 
 func TestReplacementKeepsLayout(t *testing.T) {
+	t.Parallel()
 	c := newCluster(t)
 	w, s := c.writing(t, nil)
 	ufstest.Must(t, testenv.PutHDFS(c.client, c.dir+"/f", []byte("old"), 2*blockSize, 2))

@@ -25,6 +25,7 @@ import (
 )
 
 func TestWriter(t *testing.T) {
+	t.Parallel()
 	ufstest.RunWriter(t, func(t *testing.T) ufstest.Fixture { t.Helper(); return newCluster(t).fixture(t, 1<<16) })
 }
 
@@ -60,10 +61,11 @@ func (c *cluster) fsyncs(t *testing.T) (sum int) {
 
 // Nothing else in these tests has a DataNode sync.
 func TestWriteIsSynced(t *testing.T) {
+	t.Parallel()
 	c := newCluster(t)
 	w, _ := c.writing(t, nil)
 	w.Create(t, "f", "x")
-	for end := time.Now().Add(time.Minute); c.fsyncs(t) == 0; <-time.After(200 * time.Millisecond) { // the figures lag by 10 s
+	for end := time.Now().Add(time.Minute); c.fsyncs(t) == 0; <-time.After(200 * time.Millisecond) { // the figures lag
 		if time.Now().After(end) {
 			t.Fatal("no DataNode has synced a block")
 		}
@@ -81,6 +83,7 @@ func (c breakingConn) Write(p []byte) (int, error) {
 }
 
 func TestWriteAroundBadDataNodes(t *testing.T) {
+	t.Parallel()
 	for _, how := range []string{"refuses", "breaks"} {
 		w, s := newCluster(t).writing(t, nil)
 		dial, bad := s.dial, ""
@@ -157,6 +160,7 @@ func putOnce(t *testing.T, w ufstest.Writing, name string, size int) {
 }
 
 func TestWriteWaitsForBlockReports(t *testing.T) {
+	t.Parallel()
 	calls := map[string]int{}
 	w := newCluster(t).intercepted(t, func(c *call) {
 		calls[c.method]++
@@ -172,6 +176,7 @@ func TestWriteWaitsForBlockReports(t *testing.T) {
 
 func TestWriteWithLateReportsAndWithoutACLs(t *testing.T) {
 	testmode.Long(t)
+	t.Parallel()
 	h := testenv.StartHDFS(t, 1, "dfs.blocksize=1m", "dfs.blockreport.incremental.intervalMsec=1000", "dfs.namenode.acls.enabled=false")
 	w, _ := (&cluster{HDFS: h, client: h.Client(t), dir: "/"}).writing(t, nil)
 	putOnce(t, w, "two", blockSize+1)
@@ -229,6 +234,7 @@ func relayCalls(t *testing.T, upstream string, decide func(*call)) (address stri
 }
 
 func TestWriteWithLostAnswers(t *testing.T) {
+	t.Parallel()
 	c, ctx := newCluster(t), t.Context()
 	var words atomic.Pointer[[2]string]
 	w := c.intercepted(t, func(c *call) {
@@ -263,6 +269,7 @@ func TestWriteWithLostAnswers(t *testing.T) {
 
 // Only a rename without a final answer leaves it open whether a file was written.
 func TestWriteUnconfirmed(t *testing.T) {
+	t.Parallel()
 	const unknown = "java.net.SocketTimeoutException"
 	for _, tc := range []struct {
 		name        string
@@ -317,6 +324,7 @@ func TestWriteUnconfirmed(t *testing.T) {
 }
 
 func TestWriteAfterKilledWriters(t *testing.T) {
+	t.Parallel()
 	c, ctx := newCluster(t), t.Context()
 	w, s := c.writing(t, nil)
 	d, dir := ufstest.NewDraft("dir/f"), ufs.Info{Path: "dir", Type: ufs.Dir}
@@ -342,6 +350,7 @@ func TestWriteAfterKilledWriters(t *testing.T) {
 }
 
 func TestWriteOwners(t *testing.T) {
+	t.Parallel()
 	c := newCluster(t)
 	ufstest.Must(t, c.client.Chmod(c.dir, 0o777))
 	d := ufstest.NewDraft("theirs")

@@ -35,8 +35,15 @@ func tryRead(ctx context.Context, s ufs.Store, o ufs.Object, e block.Extent) ([]
 	if err != nil {
 		return nil, err
 	}
-	got, err := io.ReadAll(r)
+	got, err := ReadAll(r, e.Length)
 	return got, errors.Join(err, r.Close())
+}
+
+// ReadAll is io.ReadAll with room for the bytes that are expected.
+func ReadAll(r io.Reader, expected int64) ([]byte, error) {
+	b := bytes.NewBuffer(make([]byte, 0, expected+bytes.MinRead))
+	_, err := b.ReadFrom(r)
+	return b.Bytes(), err
 }
 
 func testTags(t *testing.T, f Fixture) {
@@ -150,7 +157,8 @@ func testReadReplaced(t *testing.T, f Fixture) {
 // is the old version's, or an error; a prefix of it may have come before.
 func testReadWhileReplaced(t *testing.T, f Fixture) {
 	const size = 8 << 20
-	f.Put(t, "f", content(1, size))
+	old := content(1, size)
+	f.Put(t, "f", old)
 	s := f.open(t)
 	o := object(t, s, "f")
 	r, err := s.Read(t.Context(), o, whole(o))
@@ -164,7 +172,7 @@ func testReadWhileReplaced(t *testing.T, f Fixture) {
 	}
 	var rest []byte
 	var reading sync.WaitGroup
-	readRest := func() { rest, err = io.ReadAll(r) }
+	readRest := func() { rest, err = ReadAll(r, size) }
 	if f.Locks {
 		reading.Go(readRest)
 		readRest = reading.Wait
@@ -172,7 +180,7 @@ func testReadWhileReplaced(t *testing.T, f Fixture) {
 	f.Put(t, "f", content(2, size))
 	readRest()
 	got = append(got, rest...)
-	if !bytes.Equal(got, content(1, size)[:len(got)]) {
+	if !bytes.Equal(got, old[:len(got)]) {
 		t.Error("a mix of versions")
 	}
 	if err == nil && len(got) != size {

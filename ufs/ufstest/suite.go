@@ -2,6 +2,7 @@ package ufstest
 
 import (
 	"context"
+	"encoding/binary"
 	"sync/atomic"
 	"testing"
 
@@ -175,15 +176,15 @@ func wantKind(t *testing.T, what string, err error, want errs.Kind) {
 
 // content returns n bytes that are another for each seed and offset.
 func content(seed, n int) []byte {
-	out := make([]byte, n)
+	out := make([]byte, 0, n+8)
 	x := uint64(seed)*0x9e3779b97f4a7c15 + 1
-	for i := range out {
+	for len(out) < n {
 		x ^= x << 13
 		x ^= x >> 7
 		x ^= x << 17
-		out[i] = byte(x)
+		out = binary.LittleEndian.AppendUint64(out, x)
 	}
-	return out
+	return out[:n]
 }
 
 // whole returns the extent of a whole object.

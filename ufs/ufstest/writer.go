@@ -83,14 +83,14 @@ func Must(t *testing.T, err error) {
 
 // Try puts a file, and returns the error.
 func (w Writing) Try(ctx context.Context, path, over, data string) error {
-	_, err := w.Put(ctx, NewDraft(path), over, bytes.NewReader([]byte(data)), int64(len(data)))
+	_, err := w.Put(ctx, NewDraft(path), over, strings.NewReader(data), int64(len(data)))
 	return err
 }
 
 // Write puts a file.
 func (w Writing) Write(t *testing.T, d ufs.Draft, over, data string) ufs.Info {
 	t.Helper()
-	info, err := w.Put(t.Context(), d, over, bytes.NewReader([]byte(data)), int64(len(data)))
+	info, err := w.Put(t.Context(), d, over, strings.NewReader(data), int64(len(data)))
 	Must(t, err)
 	return info
 }
@@ -114,7 +114,7 @@ func (w Writing) Want(t *testing.T, info ufs.Info, data string) {
 	r, err := w.Read(t.Context(), o, whole(o))
 	Must(t, err)
 	defer r.Close()
-	if got, err := io.ReadAll(r); err != nil || string(got) != data {
+	if got, err := ReadAll(r, o.Length); err != nil || string(got) != data {
 		t.Fatalf("%q holds %.40q (%v), want %.40q", info.Path, got, err, data)
 	}
 }
