@@ -45,8 +45,10 @@ type S3Process struct {
 func StartS3(tb testing.TB) *S3 {
 	tb.Helper()
 	Require(tb, S3Server)
-	return forTest(tb, func(ctx context.Context, dir string) (*S3Process, error) { return LaunchS3(ctx, dir) })
+	return forTest(tb, launchVersitygw)
 }
+
+func launchVersitygw(ctx context.Context, dir string) (*S3Process, error) { return LaunchS3(ctx, dir) }
 
 // LaunchS3 starts an S3 server that keeps its data in dir, on a free loopback
 // port, and returns when it serves. It runs until Stop is called, ctx ends, or

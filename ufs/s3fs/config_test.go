@@ -228,7 +228,7 @@ func TestAnonymous(t *testing.T) {
 }
 
 func TestErrorsOfARealServer(t *testing.T) {
-	server := testenv.StartS3(t)
+	server := shared.Server(t, testenv.S3Server)
 	right := openStore(t, ufs.Config{URI: "s3://no-such-bucket", Options: server.Options(t)})
 	// The root is not there; of a file in it nobody can say that it is gone.
 	for path, want := range map[string]errs.Kind{"": errs.NotFound, "k": errs.Unavailable} {

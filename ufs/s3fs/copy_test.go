@@ -14,7 +14,8 @@ import (
 )
 
 func TestServerCopiesWhatCannotBeRead(t *testing.T) {
-	p := newProxied(t, testenv.StartS3(t), nil)
+	t.Parallel()
+	p := newProxied(t, shared.Server(t, testenv.S3Server), nil)
 	p.proxy.Inject(func(r *http.Request, _ string) (f testenv.Fault) {
 		if r.Method == http.MethodGet && strings.HasSuffix(r.URL.Path, "/from") {
 			f.Cut = 1
@@ -27,7 +28,8 @@ func TestServerCopiesWhatCannotBeRead(t *testing.T) {
 }
 
 func TestRenameOfAnOutdatedSource(t *testing.T) {
-	p := newProxied(t, testenv.StartS3(t), nil)
+	t.Parallel()
+	p := newProxied(t, shared.Server(t, testenv.S3Server), nil)
 	data := ufstest.Text(1, 2*objstore.MaxCopyByPut)
 	from := p.plant(t, "from", data)
 	for _, size := range []int64{0, 1, objstore.MaxCopyByPut + 1} {

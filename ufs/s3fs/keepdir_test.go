@@ -31,7 +31,8 @@ func (p *proxied) plantMany(t *testing.T, dir string, n int) []ufs.Info {
 }
 
 func TestRemovalsShareListings(t *testing.T) {
-	p := newProxied(t, testenv.StartS3(t), nil)
+	t.Parallel()
+	p := newProxied(t, shared.Server(t, testenv.S3Server), nil)
 	files := p.plantMany(t, "d", 80)
 	for _, f := range files[:79] {
 		ufstest.Must(t, p.Remove(t.Context(), f, false))
@@ -44,7 +45,8 @@ func TestRemovalsShareListings(t *testing.T) {
 }
 
 func TestDirectoryOutlastsItsEntries(t *testing.T) {
-	server := testenv.StartS3(t)
+	t.Parallel()
+	server := shared.Server(t, testenv.S3Server)
 	t.Run("removed at once", func(t *testing.T) {
 		p := newProxied(t, server, nil)
 		files := p.plantMany(t, "d", 12)

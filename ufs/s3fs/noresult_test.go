@@ -22,7 +22,8 @@ import (
 
 // The objects are those of another program, which have no draft ID to tell them by.
 func TestAnswerWithoutResultIsNoSuccess(t *testing.T) {
-	p := newProxied(t, testenv.StartS3(t), nil)
+	t.Parallel()
+	p := newProxied(t, shared.Server(t, testenv.S3Server), nil)
 	for _, plainCopies := range []bool{false, true} {
 		for name, change := range p.changes(t) {
 			old := p.plant(t, name, "old")
@@ -53,7 +54,8 @@ func TestAnswerWithoutResultIsNoSuccess(t *testing.T) {
 
 // Each request of the probe fails once, and it finds what it finds without that.
 func TestProbeOutlastsLostRequests(t *testing.T) {
-	server := testenv.StartS3(t)
+	t.Parallel()
+	server := shared.Server(t, testenv.S3Server)
 	probe := func(f testenv.Fault) (found []abilities) {
 		p := newProxied(t, server, nil)
 		var mu sync.Mutex
@@ -86,7 +88,8 @@ func TestProbeOutlastsLostRequests(t *testing.T) {
 
 // A writer's first part waits for this probe.
 func TestProbeOfUploadsOverlapsItsRequests(t *testing.T) {
-	p := newProxied(t, testenv.StartS3(t), nil)
+	t.Parallel()
+	p := newProxied(t, shared.Server(t, testenv.S3Server), nil)
 	const atOnce = 5 // on the trial object, two missing ones, the source of copies and the marked upload
 	var begun atomic.Int64
 	all := make(chan struct{})
@@ -114,7 +117,8 @@ func TestProbeOfUploadsOverlapsItsRequests(t *testing.T) {
 }
 
 func TestServerWithoutPartCopies(t *testing.T) {
-	p := newProxied(t, testenv.StartS3(t), nil)
+	t.Parallel()
+	p := newProxied(t, shared.Server(t, testenv.S3Server), nil)
 	p.store.bucket.WholeLimit = minPart
 	p.proxy.Inject(func(r *http.Request, _ string) testenv.Fault {
 		if r.URL.Query().Has("partNumber") && r.Header.Get(copySourceHeader) != "" {

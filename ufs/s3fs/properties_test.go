@@ -99,7 +99,8 @@ func testPropertiesStay(t *testing.T, kind string, server *testenv.S3) {
 }
 
 func TestWriteUnderAPolicy(t *testing.T) {
-	p := newProxied(t, testenv.StartMinIO(t), map[string]string{
+	t.Parallel()
+	p := newProxied(t, shared.Server(t, testenv.MinIO), map[string]string{
 		optSSEKMSKey: testenv.KMSKey, optStorageClass: "REDUCED_REDUNDANCY", optACL: "bucket-owner-full-control", optTags: "team=m l",
 	})
 	p.proxy.Inject(func(r *http.Request, op string) testenv.Fault {

@@ -16,7 +16,8 @@ import (
 )
 
 func TestRemoveDirectoryWithHadoopsMarks(t *testing.T) {
-	p := newProxied(t, testenv.StartS3(t), nil)
+	t.Parallel()
+	p := newProxied(t, shared.Server(t, testenv.S3Server), nil)
 	out := ufs.Info{Path: "out", Type: ufs.Dir}
 	p.plant(t, "out/_temporary"+objstore.FolderMark, "")
 	part := p.plant(t, "out/part", "")
@@ -32,7 +33,8 @@ func TestRemoveDirectoryWithHadoopsMarks(t *testing.T) {
 
 // A server on a file system cannot hold such an object, so its lists are made to say so.
 func TestRemoveLeavesADirectoryThatHasBytes(t *testing.T) {
-	p := newProxied(t, testenv.StartS3(t), nil)
+	t.Parallel()
+	p := newProxied(t, shared.Server(t, testenv.S3Server), nil)
 	p.plant(t, "data/", "")
 	p.proxy.Inject(func(*http.Request, string) testenv.Fault {
 		return testenv.Fault{Modify: func(resp *http.Response) {

@@ -15,7 +15,8 @@ import (
 )
 
 func TestUnlinkTakesOneRequest(t *testing.T) {
-	p := newProxied(t, testenv.StartMinIO(t), nil) // which ignores conditions on DELETE
+	t.Parallel()
+	p := newProxied(t, shared.Server(t, testenv.MinIO), nil) // which ignores conditions on DELETE
 	ufstest.Must(t, p.store.Unlink(t.Context(), p.plant(t, "probed", "x"), false))
 	file := p.plant(t, "f", "x")
 	p.proxy.Reset()

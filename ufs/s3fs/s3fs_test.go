@@ -1,9 +1,10 @@
 package s3fs
 
 import (
-	"fmt"
+	"crypto/rand"
 	"maps"
-	"sync/atomic"
+	"os"
+	"strings"
 	"testing"
 
 	"go.uber.org/goleak"
@@ -14,16 +15,22 @@ import (
 	"millrace/ufs/ufstest"
 )
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+var shared testenv.SharedS3
+
+func TestMain(m *testing.M) {
+	os.Unsetenv("AWS_CA_BUNDLE") // each store would parse that of this host, and need none of it
+	shared.M = m
+	goleak.VerifyTestMain(&shared)
+}
 
 // onEachServer runs a test against each real server. SeaweedFS is left to the full suite.
 func onEachServer(t *testing.T, test func(t *testing.T, kind string, server *testenv.S3)) {
 	t.Helper()
-	t.Run("versitygw", func(t *testing.T) { test(t, "versitygw", testenv.StartS3(t)) })
-	t.Run("MinIO", func(t *testing.T) { test(t, "MinIO", testenv.StartMinIO(t)) })
+	t.Run("versitygw", func(t *testing.T) { test(t, "versitygw", shared.Server(t, testenv.S3Server)) })
+	t.Run("MinIO", func(t *testing.T) { test(t, "MinIO", shared.Server(t, testenv.MinIO)) })
 	t.Run("SeaweedFS", func(t *testing.T) {
 		testmode.Long(t)
-		test(t, "SeaweedFS", testenv.StartSeaweedFS(t))
+		test(t, "SeaweedFS", shared.Server(t, testenv.SeaweedFS))
 	})
 }
 
@@ -43,10 +50,9 @@ func testConformance(t *testing.T, kind string, server *testenv.S3) {
 			if tc.prefix == "" { // the tests of the program bind whole buckets
 				testmode.Long(t)
 			}
-			var buckets atomic.Int64
 			ufstest.Run(t, func(t *testing.T) ufstest.Fixture {
 				t.Helper()
-				b := server.Bucket(t, fmt.Sprintf("%c-bucket-%d", tc.name[0]|0x20, buckets.Add(1)))
+				b := server.Bucket(t, strings.ToLower(rand.Text()))
 				key := func(path string) string { return ufs.Join(tc.prefix, path) }
 				if tc.prefix != "" { // what is beside the prefix must not be seen
 					b.Put(t, tc.prefix+"x", []byte("beside"))

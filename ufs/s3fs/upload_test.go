@@ -55,7 +55,8 @@ func (p *proxied) wantLeft(t *testing.T, objects, uploads int) {
 }
 
 func TestWriteInParts(t *testing.T) {
-	p, ctx := newProxied(t, testenv.StartS3(t), nil), t.Context()
+	t.Parallel()
+	p, ctx := newProxied(t, shared.Server(t, testenv.S3Server), nil), t.Context()
 	data := ufstest.Text(1, minPart+10)
 	old, u := p.Create(t, "f", data), p.begin(t, "f")
 	base, e := ufs.Object{Path: "f", Tag: old.Tag, Length: old.Size}, block.Extent{Offset: 3, Length: minPart}
@@ -88,7 +89,8 @@ func TestWriteInParts(t *testing.T) {
 }
 
 func TestWriteKeepsHeaders(t *testing.T) {
-	p := newProxied(t, testenv.StartS3(t), nil)
+	t.Parallel()
+	p := newProxied(t, shared.Server(t, testenv.S3Server), nil)
 	p.store.bucket.WholeLimit = minPart
 	p.store.bucket.probes[objstore.Copies].can, p.store.bucket.probes[objstore.Copies].known = abilities{Abilities: objstore.Exact()}, true // as on Amazon
 	for size, copies := range map[int]int{10: 1, minPart + 1: 2} {
@@ -125,9 +127,10 @@ func TestWriteKeepsHeaders(t *testing.T) {
 }
 
 func TestWriteRequests(t *testing.T) {
+	t.Parallel()
 	key := filepath.Join(t.TempDir(), "key")
 	ufstest.Must(t, os.WriteFile(key, make([]byte, customerKeyBytes), 0o600))
-	p := newProxied(t, testenv.StartS3(t), map[string]string{optRequesterPays: "true", optSSECKeyFile: key})
+	p := newProxied(t, shared.Server(t, testenv.S3Server), map[string]string{optRequesterPays: "true", optSSECKeyFile: key})
 	_, err := p.Probe(t.Context())
 	ufstest.Must(t, err)
 	p.wantLeft(t, 0, 0)
@@ -291,7 +294,8 @@ func (r restOf) Read([]byte) (int, error) {
 }
 
 func TestAnswerOvertakesTheSender(t *testing.T) {
-	p := newProxied(t, testenv.StartS3(t), nil)
+	t.Parallel()
+	p := newProxied(t, shared.Server(t, testenv.S3Server), nil)
 	u := p.begin(t, "f")
 	p.store.bucket.guard.Next = lateSender{p.store.bucket.guard.Next, "<Error><Code>InvalidPart</Code></Error>"}
 	if _, err := p.store.Complete(t.Context(), u, ufs.Absent, []string{"tag"}, 1); !errors.Is(err, ufs.ErrUploadLost) {

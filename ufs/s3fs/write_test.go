@@ -36,8 +36,10 @@ func writerFixture(t *testing.T, server *testenv.S3) (ufstest.Fixture, *testenv.
 }
 
 func TestWriter(t *testing.T) {
+	t.Parallel()
 	onEachServer(t, func(t *testing.T, kind string, server *testenv.S3) {
 		t.Helper()
+		t.Parallel()
 		ufstest.RunWriter(t, func(t *testing.T) ufstest.Fixture {
 			t.Helper()
 			f, _ := writerFixture(t, server)
@@ -63,7 +65,8 @@ func of(kind string, f ufstest.Fixture) ufstest.Fixture {
 
 func TestWriterWithVersioning(t *testing.T) {
 	testmode.Long(t)
-	server := testenv.StartMinIO(t)
+	t.Parallel()
+	server := shared.Server(t, testenv.MinIO)
 	ufstest.RunWriter(t, func(t *testing.T) ufstest.Fixture {
 		t.Helper()
 		f, b := writerFixture(t, server)

@@ -107,7 +107,8 @@ func (p *proxied) wantChanged(t *testing.T, path string, info ufs.Info, err erro
 }
 
 func TestWriteRefused(t *testing.T) {
-	p := newProxied(t, testenv.StartS3(t), nil)
+	t.Parallel()
+	p := newProxied(t, shared.Server(t, testenv.S3Server), nil)
 	for _, tc := range []struct {
 		status     int
 		code, says string
@@ -135,7 +136,8 @@ func TestWriteRefused(t *testing.T) {
 }
 
 func TestWriteGetsThrough(t *testing.T) {
-	p := newProxied(t, testenv.StartS3(t), nil)
+	t.Parallel()
+	p := newProxied(t, shared.Server(t, testenv.S3Server), nil)
 	for how, f := range map[string]testenv.Fault{
 		"throttled":    {Status: 503, Code: "SlowDown"},
 		"conflict":     {Status: 409, Code: "ConditionalRequestConflict"},
@@ -163,7 +165,8 @@ func TestWriteGetsThrough(t *testing.T) {
 }
 
 func TestWriteArrivesLate(t *testing.T) {
-	p := newProxied(t, testenv.StartS3(t), nil)
+	t.Parallel()
+	p := newProxied(t, shared.Server(t, testenv.S3Server), nil)
 	for name, change := range p.changes(t) {
 		late := make(chan func() int, 1)
 		p.inject(t, 1, testenv.Fault{Late: func(deliver func() int) { late <- deliver }})
@@ -178,7 +181,8 @@ func TestWriteArrivesLate(t *testing.T) {
 }
 
 func TestWriteOfAnotherIsNotOurs(t *testing.T) {
-	p := newProxied(t, testenv.StartS3(t), nil)
+	t.Parallel()
+	p := newProxied(t, shared.Server(t, testenv.S3Server), nil)
 	for name, change := range p.changes(t) {
 		old := p.plant(t, name, "old")
 		theirs := p.Write(t, ufstest.NewDraft(name), old.Tag, "new")
@@ -193,7 +197,8 @@ func TestWriteOfAnotherIsNotOurs(t *testing.T) {
 // The server refuses by the headers alone, and closes the connection under the body. That
 // is an answer, not a lost one.
 func TestWriteRefusedEarly(t *testing.T) {
-	server, data := testenv.StartS3(t), ufstest.Text(1, 8<<20)
+	t.Parallel()
+	server, data := shared.Server(t, testenv.S3Server), ufstest.Text(1, 8<<20)
 	for _, options := range []map[string]string{nil, {optEndpoint: server.Endpoint}} {
 		p := newProxied(t, server, options)
 		old := p.Create(t, "f", "old")
@@ -225,7 +230,8 @@ func TestWriteAfterFailedCondition(t *testing.T) {
 }
 
 func TestWriteToLesserServers(t *testing.T) {
-	server := testenv.StartS3(t)
+	t.Parallel()
+	server := shared.Server(t, testenv.S3Server)
 	refusing := func(headers ...string) func(*http.Request, string) testenv.Fault {
 		return func(r *http.Request, op string) testenv.Fault {
 			for _, name := range headers {
@@ -298,7 +304,8 @@ func (f *flipping) Read(p []byte) (int, error) {
 }
 
 func TestWriteOverBadLinks(t *testing.T) {
-	p, data := newProxied(t, testenv.StartS3(t), nil), ufstest.Text(1, 1<<20)
+	t.Parallel()
+	p, data := newProxied(t, shared.Server(t, testenv.S3Server), nil), ufstest.Text(1, 1<<20)
 	can, err := p.store.bucket.probes[objstore.Puts].get(t.Context())
 	ufstest.Must(t, err)
 	for path, checksum := range map[string]checksum{"leading": leading, "trailing": unannounced} {
@@ -323,7 +330,8 @@ func TestWriteOverBadLinks(t *testing.T) {
 
 // A process that is killed may cut a body off anywhere, such as at the end of a chunk.
 func TestWriteCutOff(t *testing.T) {
-	p := newProxied(t, testenv.StartS3(t), nil)
+	t.Parallel()
+	p := newProxied(t, shared.Server(t, testenv.S3Server), nil)
 	old := p.Create(t, "f", "old")
 	head := int64(len(chunkHead(chunkSize)))
 	for _, checksum := range []checksum{leading, unannounced} {
