@@ -29,6 +29,10 @@ func (w *world) objects(t *testing.T) string {
 		page, err := pages.NextPage(t.Context())
 		must.OK(t, err)
 		for _, o := range page.Contents {
+			if strings.HasPrefix(*o.Key, "many/") { // they are only listed
+				all[*o.Key] = [2]any{}
+				continue
+			}
 			got, err := w.S3.Client().GetObject(t.Context(), &awss3.GetObjectInput{Bucket: aws.String(w.Name), Key: o.Key})
 			must.OK(t, err)
 			sum := sha256.New()
@@ -50,6 +54,7 @@ func (w *world) objects(t *testing.T) string {
 func clientEnv(w *world, home, objects string) []string {
 	return []string{
 		"PATH=" + os.Getenv("PATH"), "HOME=" + home, "LANG=C.UTF-8",
+		"PYTEST_DISABLE_PLUGIN_AUTOLOAD=1", "OPENBLAS_NUM_THREADS=1", // both would only slow the start
 		"AWS_ACCESS_KEY_ID=AKIAEXAMPLE", "AWS_SECRET_ACCESS_KEY=their-own", "AWS_REGION=us-east-1", "AWS_DEFAULT_REGION=us-east-1",
 		"AWS_EC2_METADATA_DISABLED=true", "AWS_ENDPOINT_URL_S3=" + w.gateway, "OBJECTS=" + objects,
 		// What would go beyond this host, because a program does not read the variable, ends at
@@ -60,10 +65,10 @@ func clientEnv(w *world, home, objects string) []string {
 	}
 }
 
-// TestPrograms runs programs that know nothing of Millrace.
-func TestPrograms(t *testing.T) {
+// testPrograms runs programs that know nothing of Millrace.
+func testPrograms(t *testing.T, b *testenv.Bucket) {
 	interpreter := testenv.Python(t)
-	w := newWorld(t, func(b *testenv.Bucket) { fillCompared(b, t) })
+	w := newWorldOver(t, b)
 	home := t.TempDir()
 	env := clientEnv(w, home, w.objects(t))
 	run := func(t *testing.T, args ...string) string {

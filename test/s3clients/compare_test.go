@@ -32,17 +32,28 @@ func oddKeys() []string {
 	}
 }
 
-func fillCompared(b *testenv.Bucket, tb testing.TB) {
+// manyKeys is how many are below many/: two pages of a list, and a part of a third.
+const manyKeys = 2345
+
+// TestReading fills one bucket. Each of its tests has a cluster of its own, which has cached nothing.
+func TestReading(t *testing.T) {
+	t.Parallel()
+	b := testenv.StartS3(t).Bucket(t, "bucket")
 	for _, k := range oddKeys() {
-		b.Put(tb, k, []byte("of "+k))
+		b.Put(t, k, []byte("of "+k))
 	}
-	b.Put(tb, "data/ten", []byte("0123456789"))
-	b.Put(tb, "data/empty", nil)
-	b.Put(tb, "data/large", bytes.Repeat([]byte("0123456789abcdef"), 200_000))
+	b.Put(t, "data/ten", []byte("0123456789"))
+	b.Put(t, "data/empty", nil)
+	b.Put(t, "data/large", bytes.Repeat([]byte("0123456789abcdef"), 200_000))
 	for _, k := range []string{"tree/a", "tree/a-b", "tree/a.b", "tree/b/1", "tree/b/2", "tree/b/c/3", "tree/b-c", "tree/d/1", "tree/z"} {
-		b.Put(tb, k, []byte(k))
+		b.Put(t, k, []byte(k))
 	}
-	b.PutMany(tb, 2345, func(i int) (string, []byte) { return fmt.Sprintf("many/%05d", i), []byte{byte(i)} })
+	b.PutMany(t, manyKeys, func(i int) (string, []byte) { return fmt.Sprintf("many/%05d", i), []byte{byte(i)} })
+	t.Run("ListCost", func(t *testing.T) { testListCost(t, b) })
+	t.Run("S3A", func(t *testing.T) { testS3A(t, b) })
+	// These add objects.
+	t.Run("Programs", func(t *testing.T) { testPrograms(t, b) })
+	t.Run("AnswersOfTheOrigin", func(t *testing.T) { testAnswersOfTheOrigin(t, b) })
 }
 
 // asked is one request of both.
@@ -239,9 +250,9 @@ func difference(a, b string) (string, string) {
 	return fmt.Sprint(len(first), " lines"), fmt.Sprint(len(second), " lines")
 }
 
-// TestAnswersOfTheOrigin asks the same of the origin and of the gateway.
-func TestAnswersOfTheOrigin(t *testing.T) {
-	w := newWorld(t, func(b *testenv.Bucket) { fillCompared(b, t) })
+// testAnswersOfTheOrigin asks the same of the origin and of the gateway.
+func testAnswersOfTheOrigin(t *testing.T, b *testenv.Bucket) {
+	w := newWorldOver(t, b)
 	resp, _ := send(t, w.S3.Endpoint, w.S3, get("bucket/data/ten"))
 	modified, err := http.ParseTime(resp.Header.Get("Last-Modified"))
 	must.OK(t, err)
@@ -271,19 +282,17 @@ func TestAnswersOfTheOrigin(t *testing.T) {
 	}
 }
 
-// TestListCost: a page of 1,000 keys is one LIST at the origin, wherever it begins.
-func TestListCost(t *testing.T) {
-	w := newWorld(t, func(b *testenv.Bucket) {
-		b.PutMany(t, 3500, func(i int) (string, []byte) { return fmt.Sprintf("many/%05d", i), []byte("x") })
-	}, "--ufs-opt", "ttl=1h") // no listing is renewed while they are counted
+// testListCost: a page of 1,000 keys is one LIST at the origin, wherever it begins.
+func testListCost(t *testing.T, b *testenv.Bucket) {
+	w := newWorldOver(t, b, "--ufs-opt", "ttl=1h") // no listing is renewed while they are counted
 	for _, query := range []string{"prefix=many/", "prefix=many/&delimiter=/"} {
 		next := ""
-		for page := range 4 {
+		for page := range 3 {
 			w.proxy.Reset()
 			_, body := send(t, w.gateway, w.S3, get("bucket?list-type=2&"+query+next))
 			var l list
 			must.OK(t, xml.Unmarshal(body, &l))
-			if want := min(1000, 3500-1000*page); len(l.Contents) != want || l.IsTruncated != (page < 3) {
+			if want := min(1000, manyKeys-1000*page); len(l.Contents) != want || l.IsTruncated != (page < 2) {
 				t.Fatalf("%s: page %d has %d keys, truncated: %v", query, page, len(l.Contents), l.IsTruncated)
 			}
 			if n := w.proxy.Snapshot().List; n > 1 {
@@ -297,6 +306,7 @@ func TestListCost(t *testing.T) {
 // TestReplaced: an object that is replaced between list and read is read whole, in one of its
 // versions.
 func TestReplaced(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t, func(b *testenv.Bucket) { b.Put(t, "o", []byte("old")) })
 	_, body := send(t, w.gateway, w.S3, get("bucket?list-type=2"))
 	var l list

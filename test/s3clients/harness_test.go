@@ -67,11 +67,17 @@ func newWorld(t testing.TB, fill func(*testenv.Bucket), upArgs ...string) *world
 
 func newWorldOn(t testing.TB, server *testenv.S3, fill func(*testenv.Bucket), upArgs ...string) *world {
 	t.Helper()
-	w := &world{Bucket: server.Bucket(t, "bucket"), proxy: testenv.Proxy(t, server.Endpoint)}
+	b := server.Bucket(t, "bucket")
 	if fill != nil {
-		fill(w.Bucket)
+		fill(b)
 	}
-	env := append(server.Env(), "AWS_ENDPOINT_URL="+w.proxy.Endpoint)
+	return newWorldOver(t, b, upArgs...)
+}
+
+func newWorldOver(t testing.TB, b *testenv.Bucket, upArgs ...string) *world {
+	t.Helper()
+	w := &world{Bucket: b, proxy: testenv.Proxy(t, b.S3.Endpoint)}
+	env := append(b.S3.Env(), "AWS_ENDPOINT_URL="+w.proxy.Endpoint)
 	w.cluster = startCluster(t, w.URI(""), env, upArgs...)
 	w.client = w.cluster.Client
 	w.gateway = startGateway(t, w.client, nil)
@@ -140,6 +146,7 @@ func startGatewayOn(t testing.TB, c s3.Client, change func(*s3.Config)) string {
 
 // TestLoop: a cluster whose under-store is a gateway is told so.
 func TestLoop(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t, func(b *testenv.Bucket) { b.Put(t, "o", []byte("x")) })
 	ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
 	defer cancel()

@@ -144,6 +144,7 @@ func TestNativeUploads(t *testing.T) {
 // TestNativeRclone has rclone verify its uploads, and find a change by checksums alone.
 func TestNativeRclone(t *testing.T) {
 	testmode.Long(t)
+	t.Parallel()
 	w, dir := newNativeWorld(t), t.TempDir()
 	w.gateway = *w.here.Options().BaseEndpoint
 	large := strings.Repeat("0123456789", 2<<20)

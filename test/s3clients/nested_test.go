@@ -14,6 +14,7 @@ import (
 // TestNestedMounts: a bucket's list has what is bound below its path if that is the same place, and
 // goes on behind another under-store, also one whose directory was deleted.
 func TestNestedMounts(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t, func(b *testenv.Bucket) {
 		for _, k := range []string{"a", "b", "p/1", "y", "z"} {
 			b.Put(t, k, []byte(k))

@@ -5,7 +5,6 @@ import (
 	"crypto/md5"
 	"errors"
 	"fmt"
-	"io"
 	"maps"
 	"net/http"
 	"os"
@@ -21,6 +20,7 @@ import (
 	"millrace/internal/must"
 	"millrace/internal/testenv"
 	"millrace/internal/testmode"
+	"millrace/ufs/ufstest"
 )
 
 // forServers runs a test in front of versitygw and of MinIO.
@@ -31,6 +31,7 @@ func forServers(t *testing.T, test func(*testing.T, *world)) {
 			if name == "versitygw" {
 				testmode.Long(t)
 			}
+			t.Parallel()
 			testenv.Python(t)
 			w, _ := newWritableWorldOn(t, start(t))
 			test(t, w)
@@ -40,6 +41,7 @@ func forServers(t *testing.T, test func(*testing.T, *world)) {
 
 // TestLikeTheOrigin has boto3 ask the gateway and the origin about metadata, parts and markers.
 func TestLikeTheOrigin(t *testing.T) {
+	t.Parallel()
 	forServers(t, func(t *testing.T, w *world) {
 		w.S3.Bucket(t, "second")
 		_, err := w.client.AddUFS(t.Context(), "/second", "s3://second/team/x", map[string]string{"write": "through"})
@@ -58,12 +60,14 @@ func TestLikeTheOrigin(t *testing.T) {
 // TestTools has rclone, version 2 of the aws command and deltalake work through the gateway.
 func TestTools(t *testing.T) {
 	testmode.Long(t)
+	t.Parallel()
 	programs := []string{"PROGRAM_rclone=" + testenv.Program(t, "rclone"), "PROGRAM_aws=" + testenv.Program(t, "aws")}
 	forServers(t, func(t *testing.T, w *world) { w.pytest(t, "tools.py", programs...) })
 }
 
 // TestMetadataIsCached: the fetch of an object brings its metadata, also that of a load job.
 func TestMetadataIsCached(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t, nil, "--ufs-opt", "ttl=1h") // no listing ends or is renewed while requests are counted
 	sizes := map[string]int{"cold/small": 10, "cold/large": 9 << 20, "loaded/small": 10, "loaded/large": 9 << 20}
 	for key, size := range sizes {
@@ -113,11 +117,12 @@ func TestMetadataIsCached(t *testing.T) {
 // TestPutLargerThanDraftSpace: a PUT is one request to the origin while it fits into the space for
 // drafts, and is still stored when it does not.
 func TestPutLargerThanDraftSpace(t *testing.T) {
+	t.Parallel()
 	config := filepath.Join(t.TempDir(), "millrace.toml")
 	must.OK(t, os.WriteFile(config, []byte("[worker]\ndrafts_capacity = \"64MiB\"\n"), 0o600))
 	w := newWorld(t, nil, "--ufs-opt", "write=through", "--config", config)
 	c := w.writerOn(t, s3.ClientOf(w.client), func(*s3.Config) {})
-	for size, whole := range map[int]bool{20 << 20: true, 100 << 20: false} {
+	for size, whole := range map[int]bool{20 << 20: true, 70 << 20: false} {
 		data := bytes.Repeat([]byte("0123456789"), size/10)
 		put, err := c.PutObject(t.Context(), &awss3.PutObjectInput{Bucket: c.bucket, Key: c.key, Body: bytes.NewReader(data)})
 		must.OK(t, err)
@@ -126,7 +131,7 @@ func TestPutLargerThanDraftSpace(t *testing.T) {
 		}
 		o, err := w.S3.Client().GetObject(t.Context(), &awss3.GetObjectInput{Bucket: c.bucket, Key: c.key})
 		must.OK(t, err)
-		stored, err := io.ReadAll(o.Body)
+		stored, err := ufstest.ReadAll(o.Body, int64(size))
 		must.OK(t, o.Body.Close())
 		if err != nil || !bytes.Equal(stored, data) {
 			t.Errorf("the origin has %d other bytes than the %d: %v", len(stored), size, err)
@@ -135,6 +140,7 @@ func TestPutLargerThanDraftSpace(t *testing.T) {
 }
 
 func TestMountShowsMetadata(t *testing.T) {
+	t.Parallel()
 	testenv.Require(t, testenv.Fuse)
 	dir := t.TempDir()
 	w := newWorld(t, nil, dir)

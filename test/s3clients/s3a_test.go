@@ -6,6 +6,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -28,7 +29,7 @@ func s3aJars(t *testing.T) string {
 // s3aShell returns a function that runs `hadoop fs` on a world's gateway.
 func s3aShell(t *testing.T, jars string, w *world) func(args ...string) (string, error) {
 	t.Helper()
-	home := t.TempDir()
+	home, options := t.TempDir(), testenv.JVMOptions(t, jars)
 	conf := &strings.Builder{}
 	for name, value := range map[string]string{
 		"fs.s3a.endpoint": w.gateway, "fs.s3a.endpoint.region": "us-east-1", "fs.s3a.path.style.access": "true",
@@ -42,20 +43,20 @@ func s3aShell(t *testing.T, jars string, w *world) func(args ...string) (string,
 	return func(args ...string) (string, error) {
 		ctx, cancel := context.WithTimeout(t.Context(), 2*waitTimeout)
 		defer cancel()
-		cmd := exec.CommandContext(ctx, "java", append([]string{
-			"-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "--add-opens=java.base/java.lang=ALL-UNNAMED", "-cp", home + ":" + jars + "/*", "org.apache.hadoop.fs.FsShell",
-		}, args...)...)
+		cmd := exec.CommandContext(ctx, "java", slices.Concat(options, []string{
+			"-XX:+UseSerialGC", "--add-opens=java.base/java.lang=ALL-UNNAMED", "-cp", jars + "/*:" + home, "org.apache.hadoop.fs.FsShell",
+		}, args)...)
 		cmd.Env = clientEnv(w, home, "")
 		out, err := cmd.CombinedOutput()
 		return string(out), err
 	}
 }
 
-// TestS3A reads with Hadoop's client, which Spark, Hive and Trino have as well.
-func TestS3A(t *testing.T) {
+// testS3A reads with Hadoop's client, which Spark, Hive and Trino have as well.
+func testS3A(t *testing.T, b *testenv.Bucket) {
 	testmode.Long(t)
 	jars := s3aJars(t)
-	w := newWorld(t, func(b *testenv.Bucket) { fillCompared(b, t) })
+	w := newWorldOver(t, b)
 	shell, home := s3aShell(t, jars, w), t.TempDir()
 	if out, err := shell("-ls", "-R", "s3a://bucket/tree"); err != nil || !strings.Contains(out, "s3a://bucket/tree/b/c/3") {
 		t.Errorf("ls: %v\n%s", err, out)
@@ -73,6 +74,7 @@ func TestS3A(t *testing.T) {
 // TestS3AWrites has a client that signs its chunks, and that copies a new file into its place.
 func TestS3AWrites(t *testing.T) {
 	testmode.Long(t)
+	t.Parallel()
 	jars := s3aJars(t)
 	w, directory := newWritableWorld(t)
 	tree, data := t.TempDir(), strings.Repeat("0123456", 1<<20)

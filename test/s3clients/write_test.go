@@ -59,6 +59,7 @@ func keysFile(t *testing.T) string {
 
 // TestWritingPrograms has boto3, the aws command and pyarrow write, and looks into the under-stores.
 func TestWritingPrograms(t *testing.T) {
+	t.Parallel()
 	testenv.Python(t)
 	w, directory := newWritableWorld(t)
 	// Only over TLS does boto3 send chunks with a trailing checksum.
@@ -157,6 +158,7 @@ func (w *world) onPuts(t *testing.T, fault func() testenv.Fault) {
 }
 
 func TestWritesInTrouble(t *testing.T) {
+	t.Parallel()
 	w, _ := newWritableWorld(t)
 	t.Run("body", func(t *testing.T) {
 		for code, hangsUp := range map[string]bool{"IncompleteBody": true, "RequestTimeout": false} {

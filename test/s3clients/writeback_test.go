@@ -146,6 +146,7 @@ func (v view) wantListed(t *testing.T, prefix, delimiter string, want ...string)
 }
 
 func TestWriteBack(t *testing.T) {
+	t.Parallel()
 	w := newBackWorld(t)
 	t.Run("pending changes", w.pendingChanges)
 	t.Run("objects of others", w.objectsOfOthers)
@@ -343,6 +344,7 @@ func (w backWorld) commitWaits(t *testing.T) {
 // TestWriteBackTools has the aws command, rclone and deltalake work through the gateway.
 func TestWriteBackTools(t *testing.T) {
 	testmode.Long(t)
+	t.Parallel()
 	w, dir := newBackWorld(t), t.TempDir()
 	w.gateway = *w.here.Options().BaseEndpoint
 	run := func(program string, args ...string) {
@@ -379,6 +381,7 @@ func TestWriteBackTools(t *testing.T) {
 // TestWriteBackIsSwitched: a gateway follows the under-store's mode.
 func TestWriteBackIsSwitched(t *testing.T) {
 	testmode.Long(t)
+	t.Parallel()
 	w := newBackWorld(t)
 	for _, mode := range []string{"through", "back"} {
 		w.here.mustPut(t, "before-"+mode, mode)
