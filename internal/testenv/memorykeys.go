@@ -52,13 +52,18 @@ func (k Keys) Object(i int) MemoryObject {
 
 // Objects is a KeySet of keys and what they hold.
 type Objects struct {
-	keys Keys
-	data map[string]string
+	keys    Keys
+	objects []MemoryObject
 }
 
 // NewObjects returns the set of these objects, by their keys.
 func NewObjects(data map[string]string) Objects {
-	return Objects{keys: NewKeys(slices.Collect(maps.Keys(data))...), data: maps.Clone(data)}
+	o := Objects{keys: slices.Sorted(maps.Keys(data))}
+	for _, key := range o.keys {
+		text := data[key]
+		o.objects = append(o.objects, MemoryObject{Size: int64(len(text)), ETag: madeUpETag(key + "\x00" + text), Modified: madeUpTime(), Data: strings.NewReader(text)})
+	}
+	return o
 }
 
 // Len returns the number of keys.
@@ -68,10 +73,7 @@ func (o Objects) Len() int { return len(o.keys) }
 func (o Objects) Key(i int) string { return o.keys[i] }
 
 // Object returns the i-th object.
-func (o Objects) Object(i int) MemoryObject {
-	data := o.data[o.keys[i]]
-	return MemoryObject{Size: int64(len(data)), ETag: madeUpETag(o.keys[i] + "\x00" + data), Modified: madeUpTime(), Data: strings.NewReader(data)}
-}
+func (o Objects) Object(i int) MemoryObject { return o.objects[i] }
 
 // NumberedKeys is a KeySet of N keys, made up as they are asked for: Prefix and
 // a number of eight digits, each an object of Size zeros.

@@ -74,8 +74,7 @@ func TestAccounts(t *testing.T) {
 	}
 }
 
-func TestFilesAreReadAgain(t *testing.T) {
-	c := testenv.StartAzurite(t)
+func testFilesAreReadAgain(t *testing.T, c *testenv.Cloud) {
 	f := suiteOf(c).Fixture(t)
 	sas := os.Getenv(testenv.AzureSASEnv)
 	for option, values := range map[string][2]string{

@@ -44,14 +44,27 @@ func TestConformance(t *testing.T) {
 		c = testenv.StartAzurite(t)
 	}
 	suiteOf(c).Run(t)
+	if c.Emulator == nil {
+		return
+	}
+	for name, test := range map[string]func(*testing.T, *testenv.Cloud){
+		"FilesAreReadAgain":                 testFilesAreReadAgain,
+		"RenameWithoutTheServer":            testRenameWithoutTheServer,
+		"ResumedListSaysWhere":              testResumedListSaysWhere,
+		"Folders":                           testFolders,
+		"DirectoriesOfAHierarchicalAccount": testDirectoriesOfAHierarchicalAccount,
+	} {
+		t.Run(name, func(t *testing.T) {
+			defer c.Intercept(nil)
+			test(t, c)
+		})
+	}
 }
 
 // Azurite by itself cannot copy.
-func TestRenameWithoutTheServer(t *testing.T) {
+func testRenameWithoutTheServer(t *testing.T, c *testenv.Cloud) {
 	testmode.Long(t)
-	c := testenv.StartAzurite(t)
-	c.Options = c.Emulator.Options(c.Emulator.URL)
-	w := suiteOf(c).Fixture(t).Writing(t, nil)
+	w := suiteOf(c).Fixture(t).Writing(t, c.Emulator.Options(c.Emulator.URL))
 	for i, size := range []int{0, 1000, 17 << 20} {
 		data := ufstest.Text(i, size)
 		info, err := w.Rename(t.Context(), w.Create(t, "a", data), ufstest.NewDraft(strconv.Itoa(i)), ufs.Absent)
@@ -60,9 +73,8 @@ func TestRenameWithoutTheServer(t *testing.T) {
 	}
 }
 
-func TestResumedListSaysWhere(t *testing.T) {
+func testResumedListSaysWhere(t *testing.T, c *testenv.Cloud) {
 	testmode.Long(t)
-	c := testenv.StartAzurite(t)
 	w := suiteOf(c).Fixture(t).Writing(t, nil)
 	w.Create(t, "b", "x")
 	c.Intercept(func(w http.ResponseWriter, r *http.Request, server http.Handler) {
@@ -82,9 +94,8 @@ func TestResumedListSaysWhere(t *testing.T) {
 }
 
 // Hadoop's driver and blobfuse mark directories by blobs without a slash.
-func TestFolders(t *testing.T) {
+func testFolders(t *testing.T, c *testenv.Cloud) {
 	testmode.Long(t)
-	c := testenv.StartAzurite(t)
 	f := suiteOf(c).Fixture(t)
 	w := f.Writing(t, nil)
 	for _, dir := range []string{"empty", "full"} {
@@ -123,9 +134,8 @@ func TestFolders(t *testing.T) {
 }
 
 // No emulator has a hierarchical namespace, so this shows only what is sent to one.
-func TestDirectoriesOfAHierarchicalAccount(t *testing.T) {
+func testDirectoriesOfAHierarchicalAccount(t *testing.T, c *testenv.Cloud) {
 	testmode.Long(t)
-	c := testenv.StartAzurite(t)
 	c.Intercept(func(w http.ResponseWriter, r *http.Request, server http.Handler) {
 		if r.URL.Query().Get("restype") == "account" {
 			w.Header().Set("X-Ms-Is-Hns-Enabled", "true")
