@@ -109,8 +109,16 @@ func TestDistCp(t *testing.T) {
 		s.wantTree(t, "/tree", files)
 	}
 	update()
-	for _, name := range []string{"/tree/large", "/tree/sub/small", "/tree/sub/empty"} {
-		if f := strings.Fields(j.fs(t, "-checksum", h.URL+name, s.uri()+name)); len(f) != 6 || f[1] != f[4] || f[2] != f[5] {
+	args := []string{"-checksum"}
+	for name := range files {
+		args = append(args, h.URL+"/tree/"+name, s.uri()+"/tree/"+name)
+	}
+	sums := strings.Fields(j.fs(t, args...))
+	if len(sums) != 6*len(files) {
+		t.Fatalf("the checksums are %v", sums)
+	}
+	for f := range slices.Chunk(sums, 6) {
+		if f[1] != f[4] || f[2] != f[5] {
 			t.Errorf("the checksums are %v", f)
 		}
 	}

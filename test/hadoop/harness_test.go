@@ -1,7 +1,6 @@
 package hadoop_test
 
 import (
-	"bytes"
 	"context"
 	"encoding/json"
 	"io"
@@ -219,7 +218,7 @@ func localTree(t *testing.T, files map[string][]byte) string {
 func (s *site) wantTree(t *testing.T, dir string, files map[string][]byte) {
 	t.Helper()
 	for name, want := range files {
-		if got := s.run(t, "cat", dir+"/"+name); !bytes.Equal([]byte(got), want) {
+		if got := s.run(t, "cat", dir+"/"+name); got != string(want) {
 			t.Errorf("%s/%s has %d bytes that differ from its %d", dir, name, len(got), len(want))
 		}
 	}
