@@ -3,13 +3,9 @@ package disk
 import (
 	"bufio"
 	"context"
-	"errors"
 	"fmt"
 	"io"
-	"os"
 	"os/exec"
-	"path/filepath"
-	"regexp"
 	"strconv"
 	"strings"
 	"time"
@@ -44,28 +40,9 @@ func SlowDeletes(ctx context.Context, pid int, each time.Duration) (heal func() 
 	return inject(ctx, pid, "unlinkat", fmt.Sprint("delay_enter=", each.Microseconds()))
 }
 
-// CountSyncs counts the syncs of a process until stop, by the paths of their files. It needs strace.
-func CountSyncs(ctx context.Context, pid int, dir string) (stop func() (map[string]int, error), _ error) {
-	log := filepath.Join(dir, "syncs")
-	detach, err := trace(ctx, pid, "-o", log, "-y", "-e", "trace=fsync,fdatasync,syncfs")
-	return func() (map[string]int, error) {
-		detached := detach()
-		text, err := os.ReadFile(log)
-		counts := map[string]int{}
-		for _, call := range regexp.MustCompile(`sync\w*\(\d+<([^>]*)>`).FindAllSubmatch(text, -1) {
-			counts[string(call[1])]++
-		}
-		return counts, errors.Join(detached, err)
-	}, err
-}
-
 func inject(ctx context.Context, pid int, calls, fault string) (heal func() error, err error) {
-	return trace(ctx, pid, "-o", "/dev/null", "-e", "trace="+calls, "-e", "inject="+calls+":"+fault)
-}
-
-func trace(ctx context.Context, pid int, args ...string) (detach func() error, err error) {
 	const timeout = 10 * time.Second
-	cmd := exec.CommandContext(context.WithoutCancel(ctx), "strace", append([]string{"-f", "-p", strconv.Itoa(pid)}, args...)...)
+	cmd := exec.CommandContext(context.WithoutCancel(ctx), "strace", "-f", "-p", strconv.Itoa(pid), "-o", "/dev/null", "-e", "trace="+calls, "-e", "inject="+calls+":"+fault)
 	stderr, err := cmd.StderrPipe()
 	if err != nil {
 		return nil, err
