@@ -8,7 +8,7 @@ import (
 	"millrace/internal/testenv"
 )
 
-const stranger = 61001
+const stranger = 61021
 
 func connect(t *testing.T) (near *net.TCPConn, far net.Conn) {
 	t.Helper()

@@ -17,16 +17,16 @@ func TestPrivateListener(t *testing.T) {
 		cfg  security.Config
 		want int // who is accepted first
 	}{
-		{security.Config{}, 61001},
-		{security.Config{Private: true, WriteUIDs: []int{61001}}, 0},
-		{security.Config{Private: true, AdminUIDs: []int{access.EveryUID}}, 61001},
+		{security.Config{}, 61031},
+		{security.Config{Private: true, WriteUIDs: []int{61031}}, 0},
+		{security.Config{Private: true, AdminUIDs: []int{access.EveryUID}}, 61031},
 	} {
 		l, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0")
 		if err != nil {
 			t.Fatal(err)
 		}
 		t.Cleanup(func() { l.Close() })
-		for _, uid := range []int{61001, 0} {
+		for _, uid := range []int{61031, 0} {
 			nc, err := testenv.DialAs(t.Context(), uid, "tcp", l.Addr().String())
 			if err != nil {
 				t.Fatal(err)
@@ -46,7 +46,7 @@ func TestPrivateListener(t *testing.T) {
 
 func TestMembersDistrustThePortsOfOtherUsers(t *testing.T) {
 	testenv.Require(t, testenv.Root)
-	l, err := testenv.AsUser(61001, func() (net.Listener, error) { return new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0") })
+	l, err := testenv.AsUser(61031, func() (net.Listener, error) { return new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0") })
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -55,7 +55,7 @@ func TestMembersDistrustThePortsOfOtherUsers(t *testing.T) {
 		role   security.Role
 		admins []int
 		trusts bool
-	}{{security.Worker, nil, false}, {security.Master, nil, false}, {security.Worker, []int{61001}, true}, {security.Client, nil, true}} {
+	}{{security.Worker, nil, false}, {security.Master, nil, false}, {security.Worker, []int{61031}, true}, {security.Client, nil, true}} {
 		cfg := security.DefaultConfig()
 		cfg.Dir, cfg.AdminUIDs = t.TempDir(), tc.admins
 		nc, err := securitytest.Open(t, cfg, tc.role).Dial(t.Context(), "tcp", l.Addr().String())

@@ -116,7 +116,7 @@ func (u localUser) speakRaft(ctx context.Context) error {
 func TestLocalUsersWithoutSecurity(t *testing.T) {
 	t.Parallel()
 	testenv.Require(t, testenv.Root)
-	const reader, writer, admin = 61001, 61002, 61003
+	const reader, writer, admin = 61011, 61012, 61013
 	env := []string{fmt.Sprint("MILLRACE_GATEWAY_WRITE_UIDS=", writer), fmt.Sprint("MILLRACE_SECURITY_ADMIN_UIDS=", admin)}
 	s := newSiteWith(t, env, "256MiB", "write=through", "ttl=100ms")
 	s.write(t, "d/f", "f", 10)

@@ -34,8 +34,12 @@ import (
 	"millrace/test/harness"
 )
 
-// Ann and Bob are in the team, and Eve is not.
+// Ann and Bob are in the team, and Eve is not. No other test may use their uids: a server gives a TCP
+// socket of the test the groups that all processes of its user share.
 const ann, bob, eve, team = 61001, 61002, 61003, 61100
+
+// /proc shows a process as its main thread's user, so no test may become another user on that thread.
+func init() { runtime.LockOSThread() } //nolint:gochecknoinits // only init is sure to run on it
 
 const fileSecret = "0123456789012345678901234567890123456789"
 
