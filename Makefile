@@ -1,7 +1,7 @@
 # Millrace's targets. They need Go, and nothing else that they do not build
 # themselves: pinned tools come from etc/tools, through the Go module proxy,
 # into .tools, once. The tests of HDFS need Java, and Maven the first time, those of
-# the Python package need Python 3.10; without them they are skipped, and say so.
+# the Python package need Python 3.14; without them they are skipped, and say so.
 
 SHELL := /bin/bash
 .SHELLFLAGS := -eu -o pipefail -c
@@ -31,10 +31,10 @@ BENCH_FLAGS ?=
 # The Python package is tested with the libraries of its requirements-dev.txt, which
 # go into a virtual environment of their own. PYTHON names another interpreter.
 PYTHON ?= python3
-HAVE_PYTHON := $(shell $(PYTHON) -c 'import ensurepip, sys, venv; print("yes" if sys.version_info >= (3, 10) else "")' 2>/dev/null)
+HAVE_PYTHON := $(shell $(PYTHON) -c 'import ensurepip, sys, venv; print("yes" if sys.version_info >= (3, 14) else "")' 2>/dev/null)
 PYTHON_ENV := $(if $(HAVE_PYTHON),$(TOOLS)/python/installed)
 define no-python
-	@echo 'PYTHON PACKAGE SKIPPED: $(PYTHON) is not Python 3.10 or later with venv and pip' >&2
+	@echo 'PYTHON PACKAGE SKIPPED: $(PYTHON) is not Python 3.14 or later with venv and pip' >&2
 	@case ",$$MILLRACE_REQUIRE," in *,all,* | *,python,*) exit 1 ;; esac
 endef
 
@@ -48,22 +48,11 @@ PYTHON_SOURCES := . ../../bench/python ../../bench/work/training.py ../../test/c
 # PYTHONPATH. It has no program: MILLRACE_BINARY names that.
 install-python = MILLRACE_WHEEL_PROGRAM= $(TOOLS)/python/bin/python -m pip install -q --no-deps --no-build-isolation --upgrade --target bin/python ./sdk/python
 
-# What is for PyTorch is tested by an interpreter that has it, such as that of Debian's
-# packages python3-torch, python3-pytest and python3-fsspec. The full suite also uses one
-# with a current torch and torchdata. The arguments below are an interpreter and a module.
-TORCH_PYTHON ?= /usr/bin/python3
-export CURRENT_TORCH_PYTHON ?= $(TOOLS)/torch/bin/python
-have-torch = $(shell $(1) -c 'import fsspec, pytest, $(2); print("yes")' 2>/dev/null)
-define no-torch
-	@echo 'TESTS WITH PYTORCH SKIPPED: $(1) has no $(2), pytest and fsspec' >&2
-	@case ",$$MILLRACE_REQUIRE," in *,all,* | *,torch,*) exit 1 ;; esac
-endef
-
-# The console is checked by tools that need Node.js 20, and tested in Chromium.
+# The console is checked by tools that need Node.js 26, and tested in Chromium.
 # Its headless shell takes a third less processor time than the whole browser.
 export CHROMIUM ?= $(if $(shell command -v chromium-headless-shell),chromium-headless-shell,chromium)
 CONSOLE := gateway/console
-HAVE_NODE := $(shell command -v npm >/dev/null && node -p 'parseInt(process.versions.node) >= 20 ? "yes" : ""')
+HAVE_NODE := $(shell command -v npm >/dev/null && node -p 'parseInt(process.versions.node) >= 26 ? "yes" : ""')
 HAVE_BROWSER := $(and $(HAVE_NODE),$(shell command -v $(CHROMIUM)))
 NODE_TOOLS := $(if $(HAVE_NODE),$(CONSOLE)/node_modules/.package-lock.json)
 define no-console
@@ -161,7 +150,7 @@ soak: build $(TOOLS)/versitygw ## everything at once for DURATION (10m): readers
 chaos: build $(TOOLS)/versitygw ## a cluster of 3 masters and 7 workers to which everything happens for DURATION (10m), under checks (SEED; SECURE=false: without security)
 	$(GO) build -o bin/chaos ./test/chaos
 	exec bin/chaos -duration $(DURATION) $(if $(SECURE),-secure=$(SECURE)) $(if $(SEED),-seed $(SEED))
-	$(if $(and $(filter 0,$(shell id -u)),$(call have-torch,$(TORCH_PYTHON),torch)),$(MAKE) maintenance,@echo 'NO MAINTENANCE: it needs root and PyTorch')
+	$(if $(and $(filter 0,$(shell id -u)),$(HAVE_PYTHON)),$(MAKE) maintenance,@echo 'NO MAINTENANCE: it needs root and Python')
 
 .PHONY: maintenance
 maintenance: build $(TOOLS)/versitygw ## the end of chaos: upgrades and an outage of half the DURATION under PyTorch, then hand-overs and kills of mounts
@@ -214,7 +203,7 @@ lint-console: $(NODE_TOOLS)
 ifdef HAVE_NODE
 	cd $(CONSOLE) && npm run --silent lint
 else
-	$(call no-console,Node.js 20 with npm)
+	$(call no-console,Node.js 26 with npm)
 endif
 
 .PHONY: fmt
@@ -352,8 +341,8 @@ endef
 include etc/tools/kubernetes.mk etc/tools/servers.mk etc/tools/torch.mk
 
 # What is there already stays, since worktrees may share the folder.
-$(TOOLS)/python/installed: sdk/python/requirements-dev.txt
-	[ -e $@ ] || $(PYTHON) -m venv --clear "$$(realpath $(TOOLS))/python"
+$(TOOLS)/python/installed: sdk/python/requirements-dev.txt .python-version
+	[ $@ -nt .python-version ] || $(PYTHON) -m venv --clear "$$(realpath $(TOOLS))/python"
 	"$$(realpath $(@D))/bin/python" -m pip install -q --disable-pip-version-check --no-deps --no-compile -r $<
 	@touch $@
 

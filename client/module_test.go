@@ -64,7 +64,7 @@ func TestAnotherModule(t *testing.T) {
 	dir := t.TempDir()
 	for name, text := range map[string]string{
 		"main.go": outside,
-		"go.mod":  fmt.Sprintf("module example.com/reader\n\ngo 1.26.0\n\nrequire millrace v0.0.0\n\nreplace millrace => %q\n", root),
+		"go.mod":  fmt.Sprintf("module example.com/reader\n\ngo 1.27.0\n\nrequire millrace v0.0.0\n\nreplace millrace => %q\n", root),
 		"go.sum":  string(sums),
 	} {
 		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600); err != nil {

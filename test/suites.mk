@@ -26,7 +26,7 @@ PROGRAM := $(if $(RACE),bin/race/millrace,bin/millrace)
 
 # The slowest packages start first, so that none of them runs on its own at the end.
 ALL_PACKAGES := $(filter ./...,$(PKG))
-PACKAGES := $(if $(ALL_PACKAGES),./test/cluster ./test/e2e ./test/hadoop ./test/upgrade ./ufs/... ./test/...) $(PKG)
+PACKAGES := $(if $(ALL_PACKAGES),./test/cluster ./test/e2e ./test/hadoop ./test/upgrade ./cachemaster ./cmd/... ./tier ./cacheworker ./fuse ./ufs/... ./test/...) $(PKG)
 
 gate.target := test
 gate.go := $(PACKAGES) -- -short -count=1
@@ -126,9 +126,6 @@ test-go: $(PROGRAM) bin/millrace $(TOOLS)/versitygw $(PYTHON_ENV)
 pytest = PYTHONPATH=$(CURDIR)/bin/python:$(CURDIR)/sdk/python/tests $(call in-suite,test-python SUITE=$(SUITE)) \
 	$(1) -m pytest -p testmode --durations 5 $(PYTEST_FLAGS) $(2) $(if $(PYTEST_FLAGS),|| [ $$? = 5 ])
 
-# $(call torch-tests,INTERPRETER,MODULE,ARGUMENTS) runs them if the interpreter has the module.
-torch-tests = $(if $(have-torch),$(call pytest,$(1),-p no:cacheprovider -c /dev/null --rootdir sdk/python $(3) sdk/python/tests_torch),$(no-torch))
-
 .PHONY: test-python bin/python test-python-core test-python-torch
 test-python: test-python-core test-python-torch ## run the tests of the Python package (PYTEST_FLAGS='-k X' to narrow)
 
@@ -140,8 +137,7 @@ test-python-core: $(PROGRAM) $(TOOLS)/versitygw bin/python
 	$(call pytest,$(TOOLS)/python/bin/python,-c sdk/python/pyproject.toml sdk/python/tests)
 
 test-python-torch: $(PROGRAM) bin/python
-	$(call torch-tests,$(TORCH_PYTHON),torch,--ignore sdk/python/tests_torch/full)
-	$(if $(filter gate,$(SUITE)),,$(call torch-tests,$(CURRENT_TORCH_PYTHON),torchdata))
+	$(call pytest,$(TORCH_PYTHON),-p no:cacheprovider -c /dev/null --rootdir sdk/python $(if $(filter gate,$(SUITE)),--ignore sdk/python/tests_torch/full) sdk/python/tests_torch)
 else
 test-python-core:
 	$(no-python)
@@ -154,5 +150,5 @@ ifdef HAVE_BROWSER
 		|| { echo 'REPEAT make test-console RACE=$(RACE)'; exit 1; }
 	@grep -q ' skipped 0$$' bin/console.log || { echo 'no test of the console may be skipped' >&2; exit 1; }
 else
-	$(call no-console,Node.js 20 with npm and $(CHROMIUM))
+	$(call no-console,Node.js 26 with npm and $(CHROMIUM))
 endif

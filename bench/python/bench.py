@@ -5,8 +5,6 @@ kernel drops what it has cached, of both. The cache and the local files are on o
 that of Millrace's processes. Run it by `make bench-python`, as root.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import multiprocessing

@@ -1,7 +1,5 @@
 """A TCP proxy whose answers take as long as those of a server that is far away."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
 

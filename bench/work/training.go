@@ -16,7 +16,7 @@ import (
 var trainingScript string
 
 // TorchPython returns the interpreter that is to have torch and safetensors.
-func TorchPython() string { return cmp.Or(os.Getenv("CURRENT_TORCH_PYTHON"), "python3") }
+func TorchPython() string { return cmp.Or(os.Getenv("TORCH_PYTHON"), "python3") }
 
 // torchJob and torchResult are as in training.py.
 type torchJob struct {

@@ -6,8 +6,6 @@ a client of the host's gateway, and has the reason for those who start a private
 the warnings of a build.
 """
 
-from __future__ import annotations
-
 import os
 import platform
 import shutil

@@ -53,7 +53,7 @@ func TestNativeVenv(t *testing.T) {
 // nativeDistributedCheckpoint has each of two ranks save through a mount of its own, and load through
 // the other's. It saves rows and loads columns, so each rank reads the files of both.
 func nativeDistributedCheckpoint(s *site) {
-	python := cmp.Or(os.Getenv("CURRENT_TORCH_PYTHON"), "python3")
+	python := cmp.Or(os.Getenv("TORCH_PYTHON"), "python3")
 	testenv.RequireCommand(s.t, python, "-c", "import torch.distributed.checkpoint")
 	s.sh(`GLOO_SOCKET_IFNAME=lo "$1" -c "$3" "$PWD" "$2"`, python, s.elsewhere(""), `
 import os, sys, torch, torch.distributed as dist, torch.distributed.checkpoint as dcp

@@ -33,7 +33,7 @@ func descriptorsShareOneFile(s *site) {
 }
 
 func librariesShareFiles(s *site) {
-	python := cmp.Or(os.Getenv("CURRENT_TORCH_PYTHON"), "python3")
+	python := cmp.Or(os.Getenv("TORCH_PYTHON"), "python3")
 	testenv.RequireCommand(s.t, python, "-c", "import h5py, lmdb, numpy")
 	s.script(python, "libraries.py", s.path(""), s.elsewhere(""))
 }

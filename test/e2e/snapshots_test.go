@@ -68,7 +68,7 @@ func nativeSnapshotsByS3(s *site) {
 }
 
 func nativeSnapshotAsDataSet(s *site) {
-	python := cmp.Or(os.Getenv("CURRENT_TORCH_PYTHON"), "python3")
+	python := cmp.Or(os.Getenv("TORCH_PYTHON"), "python3")
 	testenv.RequireCommand(s.t, python, "-c", "import torch")
 	source, err := filepath.Abs("../../sdk/python/src")
 	s.ok(err)

@@ -107,7 +107,7 @@ func (s *site) python(interpreter, module, script string) {
 }
 
 func torchSaves(s *site) {
-	s.python(cmp.Or(os.Getenv("TORCH_PYTHON"), "/usr/bin/python3"), "torch", `
+	s.python(cmp.Or(os.Getenv("TORCH_PYTHON"), "python3"), "torch", `
 import os, torch
 for step in range(2):
     weights = torch.rand(1000, 1000)

@@ -84,7 +84,7 @@ func TestKeep(t *testing.T) {
 		}
 	}
 	input := func(text string) string { return "go test fuzz v1\nstring(" + strconv.Quote(text) + ")\n" }
-	write(dir, "go.mod", "module example.com/q\n\ngo 1.26.0\n")
+	write(dir, "go.mod", "module example.com/q\n\ngo 1.27.0\n")
 	write(dir, "q.go", `package q
 
 func kind(s string) int {

@@ -2,7 +2,7 @@
 // chart against. After a change: go mod download MODULE@VERSION, and no go mod tidy.
 module millrace/etc/tools/k8s-schemas
 
-go 1.26.0
+go 1.27.0
 
 require (
 	github.com/cert-manager/cert-manager v1.21.3

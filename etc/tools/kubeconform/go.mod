@@ -1,6 +1,6 @@
 module millrace/etc/tools/kubeconform
 
-go 1.26.0
+go 1.27.0
 
 tool github.com/yannh/kubeconform/cmd/kubeconform
 

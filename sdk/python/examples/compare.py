@@ -1,7 +1,5 @@
 """What the examples share: their flags, the cache, and other ways to read the same files."""
 
-from __future__ import annotations
-
 import argparse
 import functools
 import io
@@ -14,14 +12,14 @@ from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, BinaryIO, TypeAlias
+from typing import Any, BinaryIO
 
 import fsspec
 
 import millrace
 from millrace.fs import MillraceFileSystem
 
-Buffer: TypeAlias = "mmap.mmap | memoryview"
+type Buffer = mmap.mmap | memoryview
 
 WORKERS = min(os.cpu_count() or 1, 4)
 """How many processes a DataLoader has, if no flag says so."""
@@ -151,7 +149,7 @@ def _client(endpoint: str | None, process: int) -> Any:
     return boto3.client("s3", endpoint_url=endpoint, config=config)
 
 
-Source: TypeAlias = "Folder | Bucket"
+type Source = Folder | Bucket
 """Files that are read without Millrace."""
 
 

@@ -3,8 +3,6 @@
 python image_epoch.py s3://bucket/images
 """
 
-from __future__ import annotations
-
 import sys
 from functools import partial
 from itertools import chain

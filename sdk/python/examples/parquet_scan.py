@@ -5,8 +5,6 @@ python parquet_scan.py s3://bucket/tables --columns score,id --least 0.9
 The MiB are those of the files, of which a scan reads the parts that it needs.
 """
 
-from __future__ import annotations
-
 import argparse
 import sys
 from collections.abc import Iterator

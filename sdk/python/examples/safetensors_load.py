@@ -6,8 +6,6 @@ They are numpy arrays that lie in the cached file itself. With PyTorch,
 safe_open(millrace.torch.local_path(file), "pt") gives tensors that do.
 """
 
-from __future__ import annotations
-
 import io
 import json
 import sys

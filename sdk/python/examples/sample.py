@@ -1,7 +1,5 @@
 """Sample data for the examples."""
 
-from __future__ import annotations
-
 import argparse
 import io
 import os

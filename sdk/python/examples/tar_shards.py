@@ -3,8 +3,6 @@
 python tar_shards.py s3://bucket/shards
 """
 
-from __future__ import annotations
-
 import sys
 import tarfile
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """A whole Millrace over a local directory and an S3 server, which the tests read through."""
 
-from __future__ import annotations
-
 import shutil
 import signal
 import socket

@@ -1,7 +1,5 @@
 """Programs that tests and benchmarks run: an S3 server, and Millrace."""
 
-from __future__ import annotations
-
 import json
 import os
 import secrets

@@ -1,7 +1,5 @@
 """Names, bytes and errors."""
 
-from __future__ import annotations
-
 import errno
 import io
 import os

@@ -1,7 +1,5 @@
 """The examples of docs/python.md run, in order, and read what was written."""
 
-from __future__ import annotations
-
 import io
 import re
 import tarfile

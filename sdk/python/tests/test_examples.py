@@ -1,13 +1,11 @@
 """The programs in examples/ that need no PyTorch; tests_torch has the others."""
 
-from __future__ import annotations
-
 import re
 import runpy
 import sys
 from collections.abc import Callable, Iterator
 from pathlib import Path
-from typing import Any, TypeAlias
+from typing import Any
 
 import numpy as np
 import pytest
@@ -19,7 +17,7 @@ from millrace._private import PrivateCache
 
 EXAMPLES = Path(__file__).parents[1] / "examples"
 
-Run: TypeAlias = "Callable[..., str]"
+type Run = Callable[..., str]
 
 
 @pytest.fixture(autouse=True)

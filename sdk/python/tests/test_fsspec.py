@@ -1,7 +1,5 @@
 """The file system of fsspec, with fsspec's own tests of reading."""
 
-from __future__ import annotations
-
 import errno
 import pickle
 import random

@@ -1,7 +1,5 @@
 """Ctrl-C at any moment of a read leaves no descriptor behind."""
 
-from __future__ import annotations
-
 from conftest import Cluster, python
 
 INTERRUPTED = """

@@ -1,7 +1,5 @@
 """The metadata of objects."""
 
-from __future__ import annotations
-
 import pytest
 
 import millrace

@@ -1,7 +1,5 @@
 """Orders of an epoch, without torch."""
 
-from __future__ import annotations
-
 import pytest
 
 import millrace

@@ -1,7 +1,5 @@
 """Private caches, started and shared by programs that know only a URI."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

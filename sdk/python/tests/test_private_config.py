@@ -1,7 +1,5 @@
 """Which arguments and environments mean the same private cache."""
 
-from __future__ import annotations
-
 import pytest
 
 from millrace._caches.config import Config

@@ -1,7 +1,5 @@
 """Private caches under programs that want different things of them."""
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import itertools

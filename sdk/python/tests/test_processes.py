@@ -1,7 +1,5 @@
 """Forks, threads, pickles, and gateways and files that come and go."""
 
-from __future__ import annotations
-
 import errno
 import io
 import multiprocessing

@@ -1,7 +1,5 @@
 """Writing to a bucket and to a directory. What arrives there is read without Millrace."""
 
-from __future__ import annotations
-
 import errno
 import gc
 import gzip

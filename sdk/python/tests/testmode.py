@@ -1,7 +1,5 @@
 """A pytest plugin with the rules of docs/testing.md: seeds, long timers, and no skips."""
 
-from __future__ import annotations
-
 import os
 import random
 from pathlib import Path

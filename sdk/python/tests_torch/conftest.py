@@ -1,7 +1,5 @@
 """A private cache of a directory with files, tar shards and checkpoints."""
 
-from __future__ import annotations
-
 import random
 import shutil
 import time

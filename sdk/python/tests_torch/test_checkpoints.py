@@ -1,7 +1,5 @@
 """Checkpoints of a real torch, saved and loaded through a private cache of a directory."""
 
-from __future__ import annotations
-
 import threading
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The programs in examples/ that need PyTorch, with a private cache of a directory."""
 
-from __future__ import annotations
-
 import re
 import runpy
 import sys

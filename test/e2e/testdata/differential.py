@@ -293,7 +293,7 @@ def main():
         run = Run(options, local)
         try:
             run.run()
-        except (AssertionError, EOFError):  # the latter after SIGBUS
+        except AssertionError, EOFError:  # the latter after SIGBUS
             print("the last calls, by process:", *run.history, sep="\n")
             raise
 

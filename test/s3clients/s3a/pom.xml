@@ -12,8 +12,8 @@
   <packaging>pom</packaging>
 
   <properties>
-    <hadoop.version>3.4.3</hadoop.version>
-    <sdk.version>2.35.4</sdk.version>
+    <hadoop.version>3.5.0</hadoop.version>
+    <sdk.version>2.59.7</sdk.version>
   </properties>
 
   <dependencies>

@@ -1,7 +1,5 @@
 """Where the gateway of this host listens."""
 
-from __future__ import annotations
-
 import os
 import socket
 

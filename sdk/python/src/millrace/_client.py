@@ -1,14 +1,12 @@
 """The client of this host's gateway."""
 
-from __future__ import annotations
-
 import errno
 import os
 import shutil
 import time
 import weakref
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from typing import Any, Literal, TypeAlias, overload
+from typing import Any, Literal, overload
 
 from . import _names
 from ._connection import request
@@ -20,10 +18,10 @@ from ._read import Item, open_item, read_item, read_items
 from ._recalls import Recalls
 from ._writer import Writer
 
-Path: TypeAlias = "_names.Path | Entry"
+type Path = _names.Path | Entry
 """A path of the namespace, or an entry with a ticket for exactly that version."""
 
-Job: TypeAlias = "dict[str, Any]"
+type Job = dict[str, Any]
 """A load job, as ``millrace jobs show -o json`` has it."""
 
 COPY_STEP = 4 << 20
@@ -72,7 +70,7 @@ class Client:
         """Tell whether there is a file or directory."""
         try:
             self.stat(path)
-        except (FileNotFoundError, NotADirectoryError):
+        except FileNotFoundError, NotADirectoryError:
             return False
         return True
 

@@ -1,7 +1,5 @@
 """One connection to the gateway: a request, its answer, and the next one."""
 
-from __future__ import annotations
-
 import json
 import os
 import select

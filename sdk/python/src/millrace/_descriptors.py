@@ -6,8 +6,6 @@ ownership here happens inside one call of a built-in, if need be by a lazy ``map
 is no alternative: it would swallow the interrupt.
 """
 
-from __future__ import annotations
-
 import io
 import os
 import socket
@@ -35,7 +33,7 @@ class Descriptors(list[Any]):
         """Return the next bytes, and whether descriptors were lost. Earlier ones are closed."""
         if self:
             self.close()
-        self.extend(map(source.recvmsg, (size,), _ROOM, _CLOEXEC))
+        self.extend(map(source.recvmsg, (size,), _ROOM, _CLOEXEC, strict=False))
         data, _, flags, _ = self[0]
         return data, flags & _TRUNCATED != 0
 

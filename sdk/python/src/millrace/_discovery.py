@@ -1,7 +1,5 @@
 """Which gateway a program means: that of the host, or else its private cache."""
 
-from __future__ import annotations
-
 import os
 from dataclasses import replace
 

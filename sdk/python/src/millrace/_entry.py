@@ -1,7 +1,5 @@
 """What a listing tells of a file or directory."""
 
-from __future__ import annotations
-
 from typing import Any, NamedTuple
 
 from ._names import from_wire

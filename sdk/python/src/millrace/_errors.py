@@ -1,7 +1,5 @@
 """What an error of the gateway is in Python."""
 
-from __future__ import annotations
-
 import errno
 from typing import Any
 

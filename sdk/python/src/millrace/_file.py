@@ -1,7 +1,5 @@
 """Open files."""
 
-from __future__ import annotations
-
 import io
 import mmap
 import os
@@ -71,7 +69,7 @@ class Version(io.RawIOBase):
             data = os.pread(self._descriptor, size, offset)
             if len(data) == size:
                 return data
-        except (OSError, OverflowError):  # no descriptor, or an offset that is none
+        except OSError, OverflowError:  # no descriptor, or an offset that is none
             pass
         size = min(size, max(self.size - offset, 0))
         room = bytearray(size)

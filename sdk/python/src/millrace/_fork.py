@@ -3,8 +3,6 @@
 Connections would be shared with the parent, and answers would reach the wrong one.
 """
 
-from __future__ import annotations
-
 import os
 import weakref
 from typing import Protocol

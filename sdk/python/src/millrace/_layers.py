@@ -1,7 +1,5 @@
 """Text and compression on top of a Writer, which commit and discard as it does."""
 
-from __future__ import annotations
-
 import contextlib
 import io
 from typing import Any

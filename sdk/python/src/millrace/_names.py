@@ -1,12 +1,10 @@
 """Names of files: bytes in the namespace, str in Python, JSON on the wire."""
 
-from __future__ import annotations
-
 import base64
 import os
-from typing import Any, TypeAlias
+from typing import Any
 
-Path: TypeAlias = "str | bytes | os.PathLike[str] | os.PathLike[bytes]"
+type Path = str | bytes | os.PathLike[str] | os.PathLike[bytes]
 
 
 def text(path: Path) -> str:

@@ -1,7 +1,5 @@
 """In which order an epoch goes over its samples; no torch is needed for this."""
 
-from __future__ import annotations
-
 import base64
 import operator
 import random

@@ -1,7 +1,5 @@
 """Changes that an under-store with write=back does not have yet."""
 
-from __future__ import annotations
-
 import datetime
 from collections.abc import Sequence
 from typing import Any, Literal, NamedTuple

@@ -1,20 +1,18 @@
 """The connections of a process to one gateway."""
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import random
 import time
 from collections.abc import Sequence
-from typing import Any, TypeAlias
+from typing import Any
 
 from . import _address, _fork
 from ._connection import Connection, DescriptorsLostError, without_descriptors
 from ._descriptors import Descriptors
 from ._errors import error_of
 
-Answer: TypeAlias = "tuple[dict[str, Any], Sequence[int]]"
+type Answer = tuple[dict[str, Any], Sequence[int]]
 
 _MOST_IDLE = 16
 _FIRST_PAUSE = 0.01

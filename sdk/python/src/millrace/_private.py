@@ -5,8 +5,6 @@ processes of the user that name the same under-store share it. It ends by itself
 them has been connected for a while, and its data stays for the next time.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Mapping
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """The program `millrace`, which platform wheels carry."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import sysconfig
@@ -26,7 +24,7 @@ def find() -> str:
     note = Path(here, "no-program.txt")  # see hatch_build.py
     why = f" It was not built with this package: {note.read_text('utf-8')}" if note.exists() else ""
     raise FileNotFoundError(
-        "the program millrace is neither in this Python environment nor on PATH. Install Go 1.26 "
+        "the program millrace is neither in this Python environment nor on PATH. Install Go 1.27 "
         "or later (https://go.dev/dl/) and repeat `pip install` with --force-reinstall "
         "--no-cache-dir; or install a wheel from `make wheel`; or name the program by "
         f"MILLRACE_BINARY.{why}"

@@ -1,14 +1,12 @@
 """Reading many files, or parts of them, in as few requests as can be."""
 
-from __future__ import annotations
-
 import errno
 import functools
 import io
 import os
 from collections import deque
 from collections.abc import Callable, Sequence
-from typing import Any, TypeAlias
+from typing import Any
 
 from ._connection import Connection, request, request_one
 from ._descriptors import Descriptors
@@ -16,7 +14,7 @@ from ._entry import Entry, entry_of
 from ._errors import error_of
 from ._pool import Pool
 
-Item: TypeAlias = "dict[str, Any]"
+type Item = dict[str, Any]
 """``path`` as str, ``ticket``, ``offset`` and ``length``, as the protocol has them."""
 
 # How many items one request has, and how many requests are under way: enough for the gateway

@@ -1,7 +1,5 @@
 """Descriptors that are kept, until the worker wants the space of their files back."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import threading

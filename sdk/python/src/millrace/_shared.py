@@ -1,7 +1,5 @@
 """A small value that a process shares with its children."""
 
-from __future__ import annotations
-
 import contextlib
 import fcntl
 import os
@@ -11,14 +9,12 @@ import threading
 import weakref
 from collections.abc import Iterator
 from multiprocessing import context, reduction
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from . import _fork
 
-T = TypeVar("T")
 
-
-class Shared(Generic[T]):
+class Shared[T]:
     """A mutable value that children share, however multiprocessing starts them.
 
     Unlike with multiprocessing.Value, pickle and deepcopy work and give an independent value, and

@@ -1,7 +1,5 @@
 """Local copies of what cannot be read in place."""
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import shutil

@@ -1,7 +1,5 @@
 """Files that wait to be committed until a block ends."""
 
-from __future__ import annotations
-
 from fsspec import transaction
 
 

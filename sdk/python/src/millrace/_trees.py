@@ -1,7 +1,5 @@
 """Removing and moving whole directories. Neither is atomic."""
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import posixpath

@@ -1,7 +1,5 @@
 """Listing a tree with its directories, as a ``**`` pattern needs it."""
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import posixpath

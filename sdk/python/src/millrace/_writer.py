@@ -1,7 +1,5 @@
 """A file that is being written."""
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import io

@@ -4,8 +4,6 @@
 somewhere in the namespace means the file there.
 """
 
-from __future__ import annotations
-
 import datetime
 import errno
 import glob
@@ -15,7 +13,7 @@ import posixpath
 import shutil
 import warnings
 from collections.abc import Sequence
-from typing import Any, TypeAlias
+from typing import Any
 
 from fsspec.callbacks import NoOpCallback
 from fsspec.compression import compr
@@ -34,7 +32,7 @@ from ._pending import PendingChange
 from ._transaction import Transaction
 from ._writer import Writer
 
-Info: TypeAlias = "dict[str, Any]"
+type Info = dict[str, Any]
 
 _URI = ("s3://", "s3a://")
 
@@ -186,7 +184,7 @@ class MillraceFileSystem(AbstractFileSystem):  # type: ignore[misc]
         seconds = self.client.stat(self._resolve(path, refresh)).mtime
         if seconds is None:
             raise ValueError(f"the under-store knows no time of {path}")
-        return datetime.datetime.fromtimestamp(seconds, datetime.timezone.utc)
+        return datetime.datetime.fromtimestamp(seconds, datetime.UTC)
 
     def checksum(self, path: str, refresh: bool = False) -> str:
         """Return the name of the version that is there now."""

@@ -4,8 +4,6 @@
 >>> images = client.read_parts((m.file, m.offset, m.size) for m in members)
 """
 
-from __future__ import annotations
-
 import tarfile
 from collections.abc import Iterator
 from typing import IO, TYPE_CHECKING, NamedTuple

@@ -1,4 +1,4 @@
-"""Mapped checkpoints, which need torch 2.1."""
+"""Mapped checkpoints."""
 
 import tempfile
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Clients of private caches, and which of them this process has opened."""
 
-from __future__ import annotations
-
 import errno
 import fcntl
 import os

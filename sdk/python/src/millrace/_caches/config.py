@@ -1,7 +1,5 @@
 """What identifies a private cache, and what may change while it stays the same one."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 import os

@@ -5,8 +5,6 @@ starting      locked exclusively to start or stop the cache
 writing       locked, shared, by each change that is under way
 """
 
-from __future__ import annotations
-
 import contextlib
 import fcntl
 import hashlib
@@ -147,7 +145,7 @@ class Directory:
     def _read(self, name: str) -> dict[str, Any]:
         try:
             return dict(json.loads((self.path / name).read_bytes()))
-        except (FileNotFoundError, NotADirectoryError, PermissionError, ValueError):
+        except FileNotFoundError, NotADirectoryError, PermissionError, ValueError:
             return {}
 
 

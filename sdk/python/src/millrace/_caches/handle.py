@@ -1,7 +1,5 @@
 """One program's use of a private cache."""
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import fcntl

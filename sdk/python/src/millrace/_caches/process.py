@@ -1,7 +1,5 @@
 """Starting and stopping the program of a private cache. The caller has locked "starting"."""
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import fcntl

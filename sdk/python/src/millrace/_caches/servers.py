@@ -1,7 +1,5 @@
 """Which server a URI means. This follows the lookups of the AWS SDK and of Hadoop."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import re

@@ -1,7 +1,5 @@
 """The paths of the shards that a directory or a brace pattern stands for."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from itertools import islice
@@ -28,7 +26,7 @@ def find(client: Client, source: str) -> list[str]:
 def _exists(client: Client, pattern: str) -> bool:
     try:
         return client.exists(pattern)
-    except (OSError, ValueError):  # as a path, a pattern may be too long or outside the grants
+    except OSError, ValueError:  # as a path, a pattern may be too long or outside the grants
         return False
 
 

@@ -5,8 +5,6 @@ set_epoch. So they share a record. The first worker of a pass fixes its start fo
 the last one to finish advances the epoch.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from typing import NamedTuple
 

@@ -6,24 +6,20 @@ one rank's position is that of all, and a worker can divide what is left among a
 ranks without knowing the positions of other workers, which StatefulDataLoader does not tell it.
 """
 
-from __future__ import annotations
-
 import sys
 from collections import deque
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
-from typing import Generic, Literal, NamedTuple, TypeVar
+from typing import Literal, NamedTuple
 
 from .._order import share_size
-
-T = TypeVar("T")
 
 UNCOUNTED = sys.maxsize
 """The stop of a span that takes all samples, however many there are."""
 
 
 @dataclass(frozen=True)
-class Span(Generic[T]):
+class Span[T]:
     """A range of the samples of a source."""
 
     source: T
@@ -94,12 +90,12 @@ class Plan:
         return [Span(group, 0, min(sum(map(len, group)), UNCOUNTED)) for group in groups]
 
 
-def _padded(spans: list[Span[T]], samples: int) -> list[Span[T]]:
+def _padded[T](spans: list[Span[T]], samples: int) -> list[Span[T]]:
     """Repeat the spans, so that at least so many samples follow their end."""
     return spans * (2 + samples // max(sum(map(len, spans)), 1))
 
 
-def _cut(spans: list[Span[T]], sizes: list[int]) -> list[list[Span[T]]]:
+def _cut[T](spans: list[Span[T]], sizes: list[int]) -> list[list[Span[T]]]:
     """Cut consecutive parts with these numbers of samples, as far as the spans reach."""
     left = deque(span for span in spans if len(span))
     parts: list[list[Span[T]]] = [[] for _ in sizes]

@@ -1,7 +1,5 @@
 """The samples of a shard, by the conventions of webdataset."""
 
-from __future__ import annotations
-
 import contextlib
 import re
 import tarfile

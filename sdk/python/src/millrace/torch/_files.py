@@ -1,7 +1,5 @@
 """The dataset of single files."""
 
-from __future__ import annotations
-
 import os
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Sequence
@@ -19,7 +17,7 @@ class FileDataset(torch.utils.data.Dataset[Any]):
 
     transform makes a sample of a path and the file's bytes; without it, samples are the bytes.
     A list of indices brings a list of samples, which are read by one request: DataLoader asks so
-    with a batch sampler, since torch 2.0; before, give it as ``sampler`` with batch_size=None.
+    with a batch sampler.
     """
 
     def __init__(

@@ -1,7 +1,5 @@
 """What the datasets need of torch.distributed. No call here waits for another rank."""
 
-from __future__ import annotations
-
 import operator
 from collections.abc import Callable
 

@@ -1,7 +1,5 @@
 """The sampler of a FileDataset."""
 
-from __future__ import annotations
-
 import operator
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass

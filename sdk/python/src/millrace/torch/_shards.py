@@ -1,7 +1,5 @@
 """The dataset of tar shards."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import warnings
