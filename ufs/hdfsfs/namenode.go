@@ -9,6 +9,7 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	"github.com/colinmarc/hdfs/v2"
@@ -191,7 +192,8 @@ func isTransient(err error) bool {
 	if _, ok := errors.AsType[*errs.Error](err); ok {
 		return false
 	}
-	return !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, fs.ErrPermission) && !errors.Is(err, fs.ErrInvalid) && !errors.Is(err, fs.ErrExist)
+	answers := []error{fs.ErrNotExist, fs.ErrPermission, fs.ErrInvalid, fs.ErrExist, syscall.ENOTDIR, hdfs.ErrErasureCoded}
+	return !slices.ContainsFunc(answers, func(answer error) bool { return errors.Is(err, answer) })
 }
 
 // client is one of the library's clients, with the connections it talks

@@ -9,6 +9,7 @@ import (
 	"net"
 	"strings"
 	"sync"
+	"syscall"
 	"time"
 	"unicode/utf8"
 
@@ -182,6 +183,9 @@ func (s *Store) fail(op, path string, err error) error {
 	if errors.As(err, &remote) {
 		first, _, _ := strings.Cut(remote.Message(), "\n")
 		return errs.E(kindOf(remote.Exception()), op, s.uri(path), fmt.Errorf("%s: %s", remote.Exception(), first))
+	}
+	if errors.Is(err, syscall.ENOTDIR) { // a parent is a file
+		return errs.E(errs.NotFound, op, s.uri(path), err)
 	}
 	return errs.E(cmp.Or(errs.KindOf(err), errs.Unavailable), op, s.uri(path), err)
 }

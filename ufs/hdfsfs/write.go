@@ -236,6 +236,10 @@ func kindOfChange(err error) errs.Kind {
 	switch {
 	case errors.Is(err, syscall.ENOTEMPTY):
 		return errs.NotEmpty
+	case errors.Is(err, syscall.ENOTDIR):
+		return errs.NotDir
+	case errors.Is(err, hdfs.ErrErasureCoded):
+		return errs.Unsupported
 	case errors.Is(err, fs.ErrInvalid):
 		return errs.Invalid
 	case !errors.As(err, &remote):

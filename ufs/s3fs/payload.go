@@ -7,6 +7,7 @@ import (
 	"encoding/binary"
 	"hash/crc32"
 	"io"
+	"math"
 	"net"
 	"net/http"
 	"strconv"
@@ -237,7 +238,8 @@ func (s *sender) RoundTrip(req *http.Request) (*http.Response, error) {
 	resp, err := next.RoundTrip(req)
 	if err == nil && resp.StatusCode == http.StatusPreconditionFailed && req.Method != http.MethodGet && req.Method != http.MethodHead {
 		// After this answer MinIO closes the connection without notice, and the outcome of the next change on it
-		// would be unknown. A connection whose answer is not read is not used again.
+		// would be unknown. net/http drops a connection whose answer is not read, unless that is short enough to drain.
+		resp.ContentLength = math.MaxInt64
 		_ = resp.Body.Close() // the status says it all
 		resp.Body, resp.ContentLength = http.NoBody, 0
 	}
