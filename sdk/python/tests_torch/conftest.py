@@ -1,5 +1,6 @@
 """A private cache of a directory with files, tar shards and checkpoints."""
 
+import multiprocessing
 import random
 import shutil
 import time
@@ -12,6 +13,9 @@ import torch
 import millrace
 from archives import archive
 from training import FILES, UNEVEN
+
+# Otherwise each worker of a loader would import them.
+multiprocessing.set_forkserver_preload(["pytest", "millrace.torch"])
 
 
 @pytest.fixture(scope="session")

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 import millrace
-from training import FILES, assert_once, examples, number, run_guide
+from training import FILES, assert_once, examples, length, number, run_guide
 
 
 def test_docs(root: Path, client: millrace.Client, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -17,7 +17,7 @@ def test_docs(root: Path, client: millrace.Client, monkeypatch: pytest.MonkeyPat
     (root / "images" / "0.jpg").write_bytes(b"hello")
     monkeypatch.setenv("XDG_CACHE_HOME", str(root.parent))
     client.expire()
-    space: dict[str, Any] = {"client": client}
+    space: dict[str, Any] = {"client": client, "decode": length}
     for block in examples("python.md"):
         exec(block.replace("s3://bucket/prefix", f"file://{root}"), space)
     os.kill(int((space["fs"].data_dir / "lock").read_text()), signal.SIGTERM)

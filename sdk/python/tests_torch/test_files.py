@@ -16,11 +16,10 @@ from millrace.torch import EpochSampler, FileDataset
 from training import FILES, assert_once, flat, number, saved
 
 
-@pytest.mark.parametrize("context", [None, "fork", "spawn"])
+@pytest.mark.parametrize("context", [None, "fork", "forkserver", "spawn"])
 def test_each_file_once_an_epoch(client: millrace.Client, context: str | None) -> None:
     files = FileDataset("/files", number, client)
     sampler = EpochSampler(files, 16, seed=3)
-    # torch before 2.0 asks for the indices of a batch one by one, unless a batch is a sample.
     loader = DataLoader(
         files,
         sampler=sampler,

@@ -25,7 +25,8 @@ def uneven(client):
 
 @pytest.mark.filterwarnings("error:.*set_epoch")
 @pytest.mark.parametrize(
-    ("context", "persistent"), [(None, False), ("fork", False), ("fork", True), ("spawn", True)]
+    ("context", "persistent"),
+    [(None, False), ("fork", False), ("fork", True), ("spawn", True), ("forkserver", False)],
 )
 def test_only_a_whole_pass_advances_the_epoch(uneven, context, persistent):
     shards = uneven()
@@ -53,14 +54,17 @@ def test_copies_have_their_own_epoch(uneven):
         assert (shards.epoch, other.epoch) == (4, 5)
 
 
+class Repeated(IterableDataset):
+    def __init__(self, shards):
+        self.shards = shards
+
+    def __iter__(self):
+        return ((f"{epoch}", name) for epoch in range(3) for name in self.shards)
+
+
 def test_a_wrapper_repeats_the_dataset_in_workers(uneven):
     shards = uneven()
-
-    class Repeated(IterableDataset):
-        def __iter__(self):
-            return ((f"{epoch}", name) for epoch in range(3) for name in shards)
-
-    seen = list(DataLoader(Repeated(), batch_size=None, num_workers=2))
+    seen = list(DataLoader(Repeated(shards), batch_size=None, num_workers=2))
     for epoch in "012":
         assert sorted(name for e, name in seen if e == epoch) == keys(UNEVEN)
     assert shards.epoch == 3

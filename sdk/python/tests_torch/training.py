@@ -2,6 +2,7 @@
 
 import contextlib
 import datetime
+import importlib
 import io
 import os
 import re
@@ -20,6 +21,10 @@ def number(path, data):
     n = int(data.partition(b":")[0])
     assert n == int(path.rpartition("/")[2])
     return n
+
+
+def length(path, data):
+    return len(data)
 
 
 def key(sample):
@@ -61,6 +66,7 @@ def examples(page):
 def on_ranks(world, folder, function):
     """Return the results of a function on the ranks of a process group."""
     folder.mkdir()
+    importlib.import_module("torch._dynamo")  # or DistributedDataParallel would, on every rank
 
     def run(rank):
         os.environ["GLOO_SOCKET_IFNAME"] = "lo"

@@ -18,6 +18,8 @@ import random
 import tempfile
 import zlib
 
+from syscalls import copy_file_range
+
 PAGE = mmap.PAGESIZE
 LARGE = 5 << 18  # enough for passthrough
 MAPPED = 8 << 20
@@ -138,7 +140,7 @@ class Program:
                 while True:
                     at = os.lseek(source.fileno(), at, os.SEEK_DATA)
                     length = os.lseek(source.fileno(), at, os.SEEK_HOLE) - at
-                    at += os.copy_file_range(source.fileno(), copy.fileno(), length, at, at)
+                    at += copy_file_range(source.fileno(), copy.fileno(), length, at)
             copy.truncate(size)
         with open(f"{self.root}/next", "ab") as f:
             f.write(b"+")

@@ -9,6 +9,8 @@ import mmap
 import os
 import sys
 
+from syscalls import copy_file_range
+
 MIB = 1 << 20
 KEEP_SIZE, PUNCH_HOLE, ZERO_RANGE = 1, 3, 16
 HERE, THERE = sys.argv[1:]
@@ -64,7 +66,7 @@ def copies():
     source, copy = create("source"), create("copy")
     os.pwrite(source, DATA, 0)
     os.fsync(source)
-    while os.copy_file_range(source, copy, MIB + 1):
+    while copy_file_range(source, copy, MIB + 1):
         pass
     os.pwrite(copy, b"copy", 0)
     os.pwrite(source, b"source", MIB)
