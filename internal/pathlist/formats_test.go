@@ -139,7 +139,7 @@ func options(columns string) Options {
 
 func zipped(s string) string {
 	var b bytes.Buffer
-	w := gzip.NewWriter(&b)
+	w, _ := gzip.NewWriterLevel(&b, gzip.BestCompression)
 	_, _ = io.WriteString(w, s)
 	_ = w.Close()
 	return b.String()

@@ -8,7 +8,6 @@ from typing import Any
 
 import pytest
 
-import millrace
 from millrace._private import PrivateCache
 
 EXAMPLES = Path(__file__).parents[1] / "examples"
@@ -23,13 +22,15 @@ def test_an_epoch(
     monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / "cache"))
     root, copy = tmp_path / "root", tmp_path / "copy"
     root.mkdir()
-    # The example finds this one, which does not stay for long.
-    client = millrace.connect(PrivateCache(f"file://{root}", size="1GiB", idle_exit="2s").start())
+    cache = PrivateCache(f"file://{root}", size="1GiB")
+    cache.start()  # the example finds it
     arguments = [f"file://{root}", "--private", "--make", str(made), "--local", str(copy)]
     monkeypatch.setattr(sys, "argv", [name, *arguments, "--workers", "2"])
     monkeypatch.syspath_prepend(EXAMPLES)
-    runpy.run_path(str(EXAMPLES / f"{name}.py"), run_name="__main__")
-    client.close()
+    try:
+        runpy.run_path(str(EXAMPLES / f"{name}.py"), run_name="__main__")
+    finally:
+        cache.stop()
     lines = re.findall(r"^(.+?) +(\d+) in .* MiB/s$", capsys.readouterr().out, re.M)
     names = ["Millrace, first pass (0% cached)", "Millrace, later pass", "origin"]
     names += ["local files, first pass", "local files, later pass"]
