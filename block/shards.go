@@ -25,7 +25,7 @@ func ShardFile(segmentLength int64) int64 {
 
 // ShardSpan says where the bytes e of a shard lie in its file.
 func ShardSpan(id uint64, e Extent) Span {
-	return Span{Extent: Extent{Length: e.End()}, Segment: id, Position: SegmentHeader, Stride: ShardRecord}.Cut(e)
+	return Span{Length: e.End(), Segment: id, Position: SegmentHeader, Stride: ShardRecord}.Cut(e)
 }
 
 // InShards yields the data shards that have the bytes e of a segment, each with its part of them.

@@ -16,7 +16,7 @@ type records struct {
 }
 
 func (r *records) append(offset, length, maxRecord int64) block.Span {
-	s := block.Span{Extent: block.Extent{Offset: offset, Length: length}, Segment: 1, Position: r.end, Stride: min(length, maxRecord)}
+	s := block.Span{Offset: offset, Length: length, Segment: 1, Position: r.end, Stride: min(length, maxRecord)}
 	for ; length > 0; length -= s.Stride {
 		r.lengths[r.end] = min(length, s.Stride)
 		r.end += block.RecordHeader + min(length, s.Stride)

@@ -314,7 +314,7 @@ func greet(nc net.Conn) error {
 	if _, err := readClientHello(nc); err != nil {
 		return err
 	}
-	h := serverHello{Hello: Hello{Version: 1, MaxRequests: 64, MaxHandles: 10, MaxRead: MaxReadLength}}
+	h := serverHello{Version: 1, MaxRequests: 64, MaxHandles: 10, MaxRead: MaxReadLength}
 	_, err := nc.Write(encodeServerHello(&h))
 	return err
 }

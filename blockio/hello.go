@@ -161,9 +161,11 @@ func readServerHello(r io.Reader) (serverHello, error) {
 		return serverHello{}, err
 	}
 	f := fields{b: b}
-	h := serverHello{Failed: outcome != 0}
-	h.Version = version
-	h.Features = f.u64()
+	h := serverHello{
+		Failed:   outcome != 0,
+		Version:  version,
+		Features: f.u64(),
+	}
 	h.MaxRequests, h.MaxHandles, h.MaxRead = f.u32(), f.u32(), f.u32()
 	h.Kind = errs.Kind(f.u32())
 	h.WorkerID = block.WorkerID(f.text(maxIDText))

@@ -351,7 +351,7 @@ func TestOpenReadErrors(t *testing.T) {
 // The handle of an OPEN_READ that nobody waited for is given back.
 func TestCanceledOpenReadClosesFile(t *testing.T) {
 	reading, free := make(chan struct{}), make(chan struct{})
-	f := &closeFile{closed: make(chan struct{}), testFile: testFile{data: pattern(100)}}
+	f := &closeFile{closed: make(chan struct{}), data: pattern(100)}
 	f.hook = func(_ context.Context, f *testFile, req ReadRequest, w Responder) error {
 		if err := w.Write(f.data[req.Extent.Offset:req.Extent.End()]); err != nil {
 			return err

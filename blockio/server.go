@@ -168,17 +168,17 @@ func (s *Server) turnAway(nc net.Conn) {
 
 // hello is the answer to a client with whom features are shared.
 func (s *Server) hello(features uint64) serverHello {
-	return serverHello{Hello: Hello{
+	return serverHello{
 		Version: Version, Features: features,
 		WorkerID: s.id.WorkerID, BootID: s.id.BootID,
 		MaxRequests: uint32(s.cfg.MaxRequests),
 		MaxHandles:  uint32(s.cfg.MaxHandles),
 		MaxRead:     MaxReadLength,
-	}}
+	}
 }
 
 func refusal(kind errs.Kind, text string) serverHello {
-	return serverHello{Hello: Hello{Version: Version}, Failed: true, Kind: kind, Text: text}
+	return serverHello{Version: Version, Failed: true, Kind: kind, Text: text}
 }
 
 // peerName names the other side in the log; a Unix socket's peer has no name.

@@ -15,7 +15,7 @@ import (
 // loadAs submits a job past the guard, as a caller that it has let in.
 func (c *cluster) loadAs(t *testing.T, who security.Identity, o *api.LoadOptions, p string) string {
 	t.Helper()
-	ctx := authz.WithCaller(t.Context(), &authz.Caller{Caller: security.Caller{Identity: who}, Rights: access.All(who.Name)})
+	ctx := authz.WithCaller(t.Context(), &authz.Caller{Identity: who, Rights: access.All(who.Name)})
 	reply, err := c.m.jobs.StartLoad(ctx, &api.StartLoadRequest{Paths: [][]byte{[]byte(p)}, Options: o})
 	if err != nil {
 		t.Fatal(err)

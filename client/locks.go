@@ -70,10 +70,8 @@ func (c *Client) Locks(ctx context.Context, path string) (all []HeldLock, err er
 func heldLockOf(held *api.HeldLock) HeldLock {
 	m := held.GetLock()
 	return HeldLock{
-		Lock: Lock{
-			Holder: m.GetHolder(), Inode: m.GetInode(), Path: string(m.GetPath()), Flock: m.GetFlock(), Ranges: wire.ToRanges(m.GetRanges()),
-			PID: m.GetPid(), UID: m.GetUid(), Command: string(m.GetCommand()),
-		},
+		Holder: m.GetHolder(), Inode: m.GetInode(), Path: string(m.GetPath()), Flock: m.GetFlock(), Ranges: wire.ToRanges(m.GetRanges()),
+		PID: m.GetPid(), UID: m.GetUid(), Command: string(m.GetCommand()),
 		Removed: held.GetRemoved(), Client: string(held.GetClient()), Owner: held.GetOwner(), Since: time.Unix(0, m.GetSinceNs()),
 	}
 }

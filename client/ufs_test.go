@@ -43,7 +43,7 @@ func TestSetUFS(t *testing.T) {
 	cl := dial(t, []string{older.addr, leader.addr})
 	leader.failNext = []error{errs.E(errs.Unavailable, "", "", nil)}
 	got, err := cl.SetUFS(t.Context(), "/m/", map[string]string{"ttl": "5s"})
-	want := UFSChange{UFSMount: UFSMount{ID: 1, Path: "/m", Options: map[string]string{"ttl": "5s"}}, Behind: []string{"w"}}
+	want := UFSChange{ID: 1, Path: "/m", Options: map[string]string{"ttl": "5s"}, Behind: []string{"w"}}
 	if err != nil || !cmp.Equal(want, got) {
 		t.Errorf("got %+v, %v", got, err)
 	}

@@ -84,7 +84,7 @@ func Up(ctx context.Context, s *Settings, d Deps, wanted Plan, ready func(Runnin
 func (p *Plan) request(s *Settings) up.Request {
 	return up.Request{
 		URI: p.URI, UFSOptions: p.UFSOptions, DataDir: p.DataDir, MountPoint: p.MountPoint,
-		Storage:     up.Storage{Caches: p.Caches, Memory: s.Worker.Memory, MemoryDir: s.Worker.MemoryDir},
+		Caches: p.Caches, Memory: s.Worker.Memory, MemoryDir: s.Worker.MemoryDir,
 		MemoryGiven: p.MemoryGiven,
 		Masters:     p.Masters, Workers: p.Workers, InstanceMemory: p.Limits.Memory,
 		MasterListen: map[string]string{"grpc": s.Master.Listen, "raft": s.Master.RaftListen, "http": s.Master.HTTPListen},

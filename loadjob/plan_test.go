@@ -177,7 +177,7 @@ func TestPlanWaitsForUnsettledFiles(t *testing.T) {
 				start := time.Now()
 				e := FileEntry{Path: "/a", Ticket: ticket("/a", 1)}
 				e.Ticket.Unsettled = true
-				src := &lookListing{listing: listing{files: []FileEntry{e}}, at: start.Add(tt.settles), err: tt.err}
+				src := &lookListing{files: []FileEntry{e}, at: start.Add(tt.settles), err: tt.err}
 				var got []*Item
 				if err := Plan(t.Context(), Job{Paths: []string{"/"}}, src, func(i *Item) error { got = append(got, i); return nil }, none); err != nil {
 					t.Fatal(err)

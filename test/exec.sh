@@ -1,8 +1,10 @@
 #!/bin/sh
-# The -exec of go test: the conditions of a package's tests, and of all processes that they start.
+# The conditions of all tests, and of all processes that they start.
 
 # Most of them live for seconds with a small heap, which Go would collect all the time.
 export GOGC=400
+# Each S3 client would parse this host's certificates, and needs none of them.
+unset AWS_CA_BUNDLE
 # After any event Go's runtime would wake every 20 µs, in each of dozens of processes.
 { echo 1000000 >/proc/self/timerslack_ns; } 2>/dev/null
 

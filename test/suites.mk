@@ -123,8 +123,8 @@ test-go: $(PROGRAM) bin/millrace $(TOOLS)/versitygw $(PYTHON_ENV)
 		bin/testsum -plain $(CURDIR)/bin/millrace $($(SUITE).go) $(if $(RACE),-race) -vet=off $(TEST_WRAPPERS) -p $(TEST_JOBS) -parallel $(TEST_PARALLEL) -timeout $(TEST_TIMEOUT) $(TEST_FLAGS)
 
 # $(call pytest,INTERPRETER,ARGUMENTS). Status 5 says that PYTEST_FLAGS selects nothing there.
-pytest = PYTHONPATH=$(CURDIR)/bin/python:$(CURDIR)/sdk/python/tests $(call in-suite,test-python SUITE=$(SUITE)) \
-	$(1) -m pytest -p testmode --durations 5 $(PYTEST_FLAGS) $(2) $(if $(PYTEST_FLAGS),|| [ $$? = 5 ])
+pytest = PYTEST_DISABLE_PLUGIN_AUTOLOAD=1 PYTHONPATH=$(CURDIR)/bin/python:$(CURDIR)/sdk/python/tests $(call in-suite,test-python SUITE=$(SUITE)) \
+	test/exec.sh $(1) -m pytest -p testmode --durations 5 $(PYTEST_FLAGS) $(2) $(if $(PYTEST_FLAGS),|| [ $$? = 5 ])
 
 .PHONY: test-python bin/python test-python-core test-python-torch
 test-python: test-python-core test-python-torch ## run the tests of the Python package (PYTEST_FLAGS='-k X' to narrow)
@@ -134,7 +134,7 @@ bin/python: $(PYTHON_ENV)
 	$(install-python)
 
 test-python-core: $(PROGRAM) $(TOOLS)/versitygw bin/python
-	$(call pytest,$(TOOLS)/python/bin/python,-c sdk/python/pyproject.toml sdk/python/tests)
+	$(call pytest,$(TOOLS)/python/bin/python,-p pytest_timeout -c sdk/python/pyproject.toml sdk/python/tests)
 
 test-python-torch: $(PROGRAM) bin/python
 	$(call pytest,$(TORCH_PYTHON),-p no:cacheprovider -c /dev/null --rootdir sdk/python $(if $(filter gate,$(SUITE)),--ignore sdk/python/tests_torch/full) sdk/python/tests_torch)
@@ -146,7 +146,7 @@ endif
 .PHONY: test-console
 test-console: $(PROGRAM) $(NODE_TOOLS) ## use the console in headless Chromium (SHOTS=DIR keeps screenshots of its states)
 ifdef HAVE_BROWSER
-	$(call in-suite,test-console) node --test --test-reporter=spec $(CONSOLE)/browser/console.test.js | tee bin/console.log \
+	$(call in-suite,test-console) test/exec.sh node --test --test-reporter=spec $(CONSOLE)/browser/console.test.js | tee bin/console.log \
 		|| { echo 'REPEAT make test-console RACE=$(RACE)'; exit 1; }
 	@grep -q ' skipped 0$$' bin/console.log || { echo 'no test of the console may be skipped' >&2; exit 1; }
 else

@@ -59,10 +59,8 @@ type indexSpace struct {
 
 func newDir(cfg Config, num uint8, s *Store) *dir {
 	d := &dir{
-		volume: volume{
-			cfg: cfg, fs: s.opts.FS, log: s.log.With(slog.String("dir", cfg.Dir)), root: filepath.Clean(cfg.Dir),
-			block: defaultBlock, health: health{down: make(chan struct{})},
-		},
+		cfg: cfg, fs: s.opts.FS, log: s.log.With(slog.String("dir", cfg.Dir)), root: filepath.Clean(cfg.Dir),
+		block: defaultBlock, down: make(chan struct{}),
 		store: s, num: num, queue: &paced{},
 		leaves:     leaves{block: defaultBlock},
 		files:      fileCache{limit: cfg.OpenFiles},

@@ -87,7 +87,7 @@ const noisePeriod = 1_048_573
 var noise = sync.OnceValue(func() []byte {
 	b := make([]byte, noisePeriod)
 	_, _ = rand.NewChaCha8([32]byte{}).Read(b) // never fails
-	return append(b, b[:block.PageSize]...)
+	return slices.Concat(b, b[:block.PageSize])
 })
 
 // noiseAt returns up to a page of the n bytes of f at off. They must not be changed.

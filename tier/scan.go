@@ -114,11 +114,11 @@ func (r *recovery) scanHeld() error {
 
 // heldNumber reads the number that discard put at the end of a name.
 func heldNumber(name string) (n uint64, ok bool) {
-	i := strings.LastIndex(name, "-x")
-	if i < 0 {
+	_, after, ok := strings.CutLast(name, "-x")
+	if !ok {
 		return 0, false
 	}
-	_, err := fmt.Sscanf(name[i+2:], "%x", &n)
+	_, err := fmt.Sscanf(after, "%x", &n)
 	return n, err == nil
 }
 

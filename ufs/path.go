@@ -34,8 +34,8 @@ func Join(dir, name string) string {
 
 // Split returns the directory of a path, and its last component.
 func Split(path string) (dir, name string) {
-	if i := strings.LastIndexByte(path, '/'); i >= 0 {
-		return path[:i], path[i+1:]
+	if before, after, ok := strings.CutLast(path, "/"); ok {
+		return before, after
 	}
 	return "", path
 }

@@ -322,7 +322,7 @@ func (w *Watch) SetMounts(paths map[uint64]string) {
 			path = strconv.Quote(path)
 		}
 		if w.mounts[id] == nil {
-			w.mounts[id] = &watchedMount{Health: Health{Mount: id, Errors: make(map[errs.Kind]int64)}}
+			w.mounts[id] = &watchedMount{Mount: id, Errors: make(map[errs.Kind]int64)}
 		}
 		w.mounts[id].Path = path // an under-store keeps its ID when it is bound elsewhere
 	}

@@ -13,7 +13,7 @@ func FromSpan(s block.Span) *api.TreeExtent {
 // ToSpan is the reverse of FromSpan.
 func ToSpan(m *api.TreeExtent) block.Span {
 	return block.Span{
-		Extent:  block.Extent{Offset: m.GetOffset(), Length: m.GetLength()},
+		Offset: m.GetOffset(), Length: m.GetLength(),
 		Segment: m.GetSegment(), Position: m.GetPosition(), Skip: m.GetSkip(), Stride: m.GetStride(),
 	}
 }

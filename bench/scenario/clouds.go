@@ -31,7 +31,7 @@ const onS3 = "up-s3"
 // rate on S3. Each turn has a new emulator.
 func Cloud(name string, launch func(ctx context.Context, dir string) (*testenv.Emulator, error), d rig.Dataset, read work.Workload) work.Row {
 	return work.Row{
-		Name: name, Fixed: true, Needs: system.Needs{Link: system.Far(), Stored: []rig.Dataset{d}},
+		Name: name, Fixed: true, Link: system.Far(), Stored: []rig.Dataset{d},
 		Systems: []system.System{system.Unmanaged(httpClient, score.Baseline), system.Up{}.Named("up"), system.Up{}.Named(onS3)},
 		Targets: []score.Target{
 			score.Rate().On("up").Beside(httpClient).AtLeast(0.8),

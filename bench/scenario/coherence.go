@@ -32,7 +32,7 @@ func Coherence(replacements int) work.Row {
 		return os.WriteFile(file, []byte(secret), 0o600)
 	}}
 	return work.Row{
-		Name: "coherence", Fixed: true, Needs: system.Needs{Readers: 8}, Systems: only("one-host", layout),
+		Name: "coherence", Fixed: true, Readers: 8, Systems: only("one-host", layout),
 		Work: func(ctx context.Context, t *work.Turn) error {
 			return (&trial{Turn: t, secret: secret}).run(ctx, replacements)
 		},

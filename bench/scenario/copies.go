@@ -18,7 +18,7 @@ import (
 // that of the "commands".
 func Copy(name string, d rig.Dataset) work.Row {
 	return work.Row{
-		Name: name, Fixed: true, Needs: system.Needs{Server: system.MinIO, Link: system.Far(), Stored: []rig.Dataset{d}, NoMount: true},
+		Name: name, Fixed: true, Server: system.MinIO, Link: system.Far(), Stored: []rig.Dataset{d}, NoMount: true,
 		Systems: []system.System{system.Up{OnDisk: true}.Named("up"), system.Unmanaged("rclone", score.Peer, "rclone")},
 		Targets: []score.Target{score.Rate().Beside("rclone").AtLeast(0.8)},
 		Work: func(ctx context.Context, t *work.Turn) error {

@@ -33,7 +33,7 @@ type hadoopSite struct {
 // hadoopRow runs measure with a set of jars. The bucket is distant.
 func hadoopRow(name, jars string, measure func(context.Context, *hadoopSite) error, targets ...score.Target) work.Row {
 	return work.Row{
-		Name: name, Fixed: true, Once: true, Needs: system.Needs{Link: system.Far(), NoMount: true, Gateway: true},
+		Name: name, Fixed: true, Once: true, Link: system.Far(), NoMount: true, Gateway: true,
 		Systems: []system.System{system.Up{OnDisk: true}.Named("up")}, Targets: targets,
 		Fetch: func(ctx context.Context) error {
 			_, err := hadoop.Jars(ctx, jars)

@@ -31,7 +31,7 @@ func LoadsAndReaders(window time.Duration) work.Row {
 	loaded := rig.Big(int(float64(link.Bandwidth)*(2*window+2*headStart).Seconds()/objectSize)+2, objectSize) // it never ends
 	read := rig.Dataset{Objects: []rig.Object{{Key: "cold", Size: (int64(window/readPause) + 1) * pageSize}, {Key: "warm", Size: objectSize}}}
 	return work.Row{
-		Name: "contention", Fixed: true, Needs: system.Needs{Link: link, Stored: []rig.Dataset{loaded, read}, NoMount: true},
+		Name: "contention", Fixed: true, Link: link, Stored: []rig.Dataset{loaded, read}, NoMount: true,
 		Systems: []system.System{system.Up{OnDisk: true, AmpleCache: true}.Named("up")},
 		Work:    func(ctx context.Context, t *work.Turn) error { return (&contention{Turn: t, window: window}).run(ctx) },
 	}

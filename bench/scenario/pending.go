@@ -29,7 +29,7 @@ const fewPending, manyPending = ", few pending", ", many pending"
 // files and with many. Each measurement lasts for a window.
 func Pending(many int, window time.Duration) work.Row {
 	row := work.Row{
-		Name: "pending", Fixed: true, Once: true, Needs: system.Needs{Stored: []rig.Dataset{rig.Flat("stored", dirFiles, 1)}, Writes: 1},
+		Name: "pending", Fixed: true, Once: true, Stored: []rig.Dataset{rig.Flat("stored", dirFiles, 1)}, Writes: 1,
 		Systems: only("one-host", system.Layout{Unbound: true}),
 		Work: func(ctx context.Context, t *work.Turn) error {
 			return (&backlog{Turn: t, window: window}).run(ctx, many)

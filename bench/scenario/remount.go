@@ -31,7 +31,7 @@ func Crash(d rig.Dataset, alone system.System) work.Row {
 func replaced(name string, d rig.Dataset, alone system.System, within time.Duration, replace func(context.Context, *work.Turn) error) work.Row {
 	const slowestCall = "slowest call"
 	return work.Row{
-		Name: name, Needs: system.Needs{Server: system.Generated, Stored: []rig.Dataset{d}},
+		Name: name, Server: system.Generated, Stored: []rig.Dataset{d},
 		Systems: []system.System{alone, system.Up{OnDisk: true}.Named("up")},
 		Targets: []score.Target{score.Highest().In(slowestCall).On(alone.Name).AtMost(float64(within.Milliseconds()))},
 		Work: work.Steps(work.Untimed(work.Find(d, work.Size(d), "-ls")), func(ctx context.Context, t *work.Turn) error {

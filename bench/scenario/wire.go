@@ -27,7 +27,7 @@ const bySendfile, bySummedSendfile, byWorker, byPages = "sendfile and read", "th
 // the page cache.
 func Wire(big rig.Dataset, pages int) work.Row {
 	return work.Row{
-		Name: "wire", Fixed: true, Needs: system.Needs{Stored: []rig.Dataset{big}, NoMount: true},
+		Name: "wire", Fixed: true, Stored: []rig.Dataset{big}, NoMount: true,
 		Systems: []system.System{system.Layout{}.Named("loopback"), system.Layout{Apart: true}.Named("two-hosts")},
 		Work: work.Steps(
 			work.Untimed(sendfile(big, false)), work.Phase(bySendfile, sendfile(big, false)), work.Phase(bySummedSendfile, sendfile(big, true)),
@@ -44,7 +44,7 @@ func Wire(big rig.Dataset, pages int) work.Row {
 func TLS(big rig.Dataset, pages int) work.Row {
 	secure := system.Layout{Configure: func(cfg *harness.Config) error { cfg.Secure = true; return nil }}
 	return work.Row{
-		Name: "tls", Fixed: true, Needs: system.Needs{Stored: []rig.Dataset{big}, NoMount: true},
+		Name: "tls", Fixed: true, Stored: []rig.Dataset{big}, NoMount: true,
 		Systems: []system.System{system.Layout{}.Named("plain"), secure.Named("tls")},
 		Work:    work.Steps(work.Warm(big), fromWorker(big, pages)),
 		Targets: []score.Target{score.TotalCPU().In(byWorker).On("tls").AtMost(2.5), score.TotalCPU().In(byPages).On("tls").AtMost(20)},

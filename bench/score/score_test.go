@@ -12,11 +12,12 @@ import (
 
 // run is a sample of one GiB.
 func run(seconds, cpu float64, gets int64) Sample {
-	return Sample{Amount: 1024, Seconds: seconds, Counters: Counters{
+	return Sample{
+		Amount: 1024, Seconds: seconds,
 		Processes: map[string]Usage{"mount": {CPU: cpu, Peak: 1 << 20}, "worker": {CPU: 1, Written: 512 << 20, Peak: gets << 20}, "s3": {CPU: 5, Written: 2 << 20, External: true}},
 		Sent:      map[string]int64{"a": 1 << 30, "b": 3 << 30},
 		Bucket:    map[string]int64{Gets: gets, Fetched: 1 << 30},
-	}}
+	}
 }
 
 func add(r *Results, k Key, kind Kind, samples ...Sample) {

@@ -108,7 +108,7 @@ func expiry(s Sizes) (rows []work.Row) {
 	})
 	for _, d := range []rig.Dataset{rig.Flat("flat", n, 1<<10), rig.Numbered("hashed", n, 1<<10, hashed)} {
 		rows = append(rows, work.Row{
-			Name: "ttl-" + d.Name, Needs: system.Needs{Server: system.Generated, Stored: []rig.Dataset{d}, TTL: s.ttl()}, Systems: systems{layout(oneHost)},
+			Name: "ttl-" + d.Name, Server: system.Generated, Stored: []rig.Dataset{d}, TTL: s.ttl(), Systems: systems{layout(oneHost)},
 			Work: work.Steps(work.Warm(d), work.Expire, work.Epoch(d)), Targets: targets{requests.AtMost(1)},
 		})
 	}

@@ -30,7 +30,7 @@ func far(s Sizes) []work.Row {
 		{Name: "tar", Needs: distant(flat), Systems: all, Work: work.Tar(flat), Targets: targets{score.Rate().AtLeast(300)}},
 		{Name: "epoch", Needs: distant(small), Systems: all, Work: work.Epoch(small), Targets: targets{score.Rate().AtLeast(400)}},
 		{
-			Name: "write", Needs: system.Needs{Server: system.MinIO, Link: system.Far(), Writes: big.Bytes()}, Systems: all,
+			Name: "write", Server: system.MinIO, Link: system.Far(), Writes: big.Bytes(), Systems: all,
 			Work: work.Steps(work.WriteThrough(big), work.Compare(big)), Targets: targets{timesClient(0.9), score.CPU().AtMost(2.5)},
 		},
 		{Name: "rename", Needs: changed, Systems: withPeers(up()), Work: work.Rename(own), Targets: targets{score.Rate().AtLeast(80)}},

@@ -16,7 +16,7 @@ func metadata(s Sizes) []work.Row {
 	few, tree, flat := parts(s.files()), parts(10*s.files()), rig.Flat("flat", 100*s.files(), 1)
 	ours, cached := immutable(oneHost, system.Layout{}), rig.Small(s.count(300, 30), smallSize)
 	row := func(name string, d rig.Dataset, who systems, steps ...work.Workload) work.Row {
-		return work.Row{Name: name, Needs: system.Needs{Server: system.Generated, Stored: []rig.Dataset{d}}, Systems: who, Work: work.Steps(steps...)}
+		return work.Row{Name: name, Server: system.Generated, Stored: []rig.Dataset{d}, Systems: who, Work: work.Steps(steps...)}
 	}
 	find := func(phase string, d rig.Dataset, args ...string) work.Workload {
 		return work.Phase(phase, work.Find(d, work.Size(d), args...))

@@ -114,7 +114,7 @@ func asItComes(s Sizes) []work.Row {
 			work.Steps(work.Warm(small), work.Phase(first, epoch), work.Untimed(epoch), work.Phase(third, epoch), work.Phase(openClose, work.OpenClose(small)), work.Compare(small)),
 			timesDisk(0.7).In(first), score.CPU().In(first).AtMost(150), timesDisk(0.8).In(third), score.CPU().In(third).AtMost(100), score.CPU().In(openClose).AtMost(80)),
 		{
-			Name: "walk-after-ttl", Needs: system.Needs{Stored: []rig.Dataset{small, tiny}, TTL: s.ttl()}, DropCaches: true, Systems: who,
+			Name: "walk-after-ttl", Stored: []rig.Dataset{small, tiny}, TTL: s.ttl(), DropCaches: true, Systems: who,
 			Work:    work.Steps(work.Untimed(walk), work.Expire, walk, work.Phase(paused, work.WithoutBucket(pause, walk))),
 			Targets: targets{timesDisk(0.5), score.Seconds().In(paused).AtMost(pause.Seconds() / 4)},
 		},

@@ -22,7 +22,7 @@ func through(s Sizes) []work.Row {
 	row := func(d rig.Dataset, want ...score.Target) work.Row {
 		read := work.Read{Set: d, Threads: work.Threads, Shuffled: true, Unchecked: true}
 		return work.Row{
-			Name: d.Name, Needs: system.Needs{Writes: d.Bytes()}, DropCaches: true, Systems: who,
+			Name: d.Name, Writes: d.Bytes(), DropCaches: true, Systems: who,
 			Work:    work.Steps(work.WriteThrough(d), work.Phase(firstRead, read.Do), work.Compare(d)),
 			Targets: append(want, fastest, timesDisk(0.8).In(firstRead), fastest.In(firstRead), score.Requests(score.Gets).In(firstRead).AtMost(0)),
 		}
@@ -45,7 +45,7 @@ func back(s Sizes) []work.Row {
 	synced := rate.Beside("geesefs").AtLeast(1)
 	row := func(name string, w work.Workload, want ...score.Target) work.Row {
 		return work.Row{
-			Name: name, Needs: system.Needs{Link: system.Far(), Writes: big.Bytes()}, Systems: who, Work: w,
+			Name: name, Link: system.Far(), Writes: big.Bytes(), Systems: who, Work: w,
 			Targets: append(want, rate.Beside("native").AtLeast(0.9), rate.Beside(juiceFS).AtLeast(1)),
 		}
 	}
@@ -64,14 +64,14 @@ func back(s Sizes) []work.Row {
 	}
 	for _, w := range smallFiles(s) { // without the peers that wait for the bucket
 		rows = append(rows, work.Row{
-			Name: w.name, Needs: system.Needs{Link: system.Far(), Writes: big.Bytes()}, Systems: who[:3], Work: w.work,
+			Name: w.name, Link: system.Far(), Writes: big.Bytes(), Systems: who[:3], Work: w.work,
 			Targets: targets{rate.Beside("native").AtLeast(0.9), rate.Beside(peer).AtLeast(w.oneCopy)},
 		})
 	}
 	return append(rows,
 		work.Row{
 			Name: "temporary", Systems: who[:1], Work: work.Steps(temporary("new", inNew), temporary("old", inOld)),
-			Needs:   system.Needs{Link: system.Far(), Writes: small.Bytes(), Stored: []rig.Dataset{rig.Numbered("old", 1, 1, strconv.Itoa)}},
+			Link: system.Far(), Writes: small.Bytes(), Stored: []rig.Dataset{rig.Numbered("old", 1, 1, strconv.Itoa)},
 			Targets: targets{score.Highest().In(inNew).AtMost(0), score.Highest().In(inOld).AtMost(0)},
 		},
 		scenario.Pending(cmp.Or(s.Pending, s.count(1_000_000, 1)), s.duration(time.Second)),
@@ -117,7 +117,7 @@ func native(s Sizes) []work.Row {
 	cached := rig.Big(1, max(big.Bytes(), passthroughSize))
 	who := systems{system.Up{OnDisk: true, Copies: 1}.Named(oneCopy), system.Up{OnDisk: true, Copies: 3}.Named(threeCopies), system.Disk(), system.JuiceFS(juiceFS)}
 	row := func(name string, w work.Workload, want ...score.Target) work.Row {
-		return work.Row{Name: name, Needs: system.Needs{Writes: big.Bytes()}, Systems: who, Work: w, Targets: want}
+		return work.Row{Name: name, Writes: big.Bytes(), Systems: who, Work: w, Targets: want}
 	}
 	firstRead := work.Steps(work.Untimed(work.WriteThrough(cached)), work.Warm(cached), work.DropCaches, work.Read{Set: cached, Unchecked: true}.Do, work.Compare(cached))
 	timesJuiceFS := func(one, three float64) targets {

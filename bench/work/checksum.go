@@ -24,7 +24,7 @@ type extent struct {
 	crc uint32
 }
 
-func whole(o rig.Object) extent { return extent{span: span{object: o, n: o.Size}} }
+func whole(o rig.Object) extent { return extent{object: o, n: o.Size} }
 
 // Write adds the next bytes to the checksum.
 func (e *extent) Write(p []byte) (int, error) {

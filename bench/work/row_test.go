@@ -19,7 +19,7 @@ func run(t *testing.T, row Row, runs int, builds ...string) (*score.Results, err
 	t.Helper()
 	results := &score.Results{}
 	row.Server = system.Generated
-	return results, (&Runner{Machine: system.Machine{Dir: t.TempDir()}, Builds: builds, Runs: runs, Progress: io.Discard}).Run(t.Context(), row, results)
+	return results, (&Runner{Dir: t.TempDir(), Builds: builds, Runs: runs, Progress: io.Discard}).Run(t.Context(), row, results)
 }
 
 func TestAnotherSystemBeginsEachRun(t *testing.T) {
@@ -73,7 +73,7 @@ func TestReadersFindDamagedFiles(t *testing.T) {
 				b, err := io.ReadAll(d.Objects[2].Reader())
 				return errors.Join(err, os.WriteFile(t.Path(d.Objects[2].Key), change(b), 0o600))
 			}
-			_, err := run(t, Row{Needs: system.Needs{Stored: []rig.Dataset{d}}, Systems: []system.System{system.Disk()}, Work: Steps(harm, Untimed(c.read))}, 1, "")
+			_, err := run(t, Row{Stored: []rig.Dataset{d}, Systems: []system.System{system.Disk()}, Work: Steps(harm, Untimed(c.read))}, 1, "")
 			if found := damage == "short" || damage == "flipped" && c.everyByte; found != (err != nil) {
 				t.Errorf("%s, damage %s: %v", name, damage, err)
 			}

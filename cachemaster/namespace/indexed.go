@@ -119,7 +119,7 @@ func (l *linkWalk) describe(ctx context.Context, p string, info *ufs.Info) error
 // IndexLine returns what the attribute index has for an object as its store describes it; nil if nothing.
 func (n *Namespace) IndexLine(ctx context.Context, m fsm.Mount, info *ufs.Info) (line *manifest.Line, err error) {
 	if x := n.indexOf(m); x != nil {
-		l := &linkWalk{indexedProvider: indexedProvider{n: n, x: x}, index: n.state().Index, mount: m}
+		l := &linkWalk{n: n, x: x, index: n.state().Index, mount: m}
 		if err = n.refreshIndex(ctx, l.index, m, x, false); err == nil {
 			line, err = l.lineOf(ctx, info)
 		}

@@ -22,8 +22,10 @@ func ExampleGet() {
 	}
 	defer c.Close()
 
-	o := transfer.GetOptions{Recursive: true}
-	o.OnError = func(err error) { fmt.Fprintln(os.Stderr, err) }
+	o := transfer.GetOptions{
+		Recursive: true,
+		OnError:   func(err error) { fmt.Fprintln(os.Stderr, err) },
+	}
 	stats, err := transfer.Get(ctx, c, "/images", "/scratch/images", o)
 	if err != nil && !errors.Is(err, transfer.ErrIncomplete) {
 		fmt.Println("aborted:", err)

@@ -129,8 +129,8 @@ func TestJSONOfAnyName(t *testing.T) {
 		t.Fatalf("%v in %s", err, &out)
 	}
 	want := []document.Entry{
-		{Info: client.Info{Path: "/a\"b\n", Type: "file"}},
-		{Info: client.Info{Path: "/\ufffd\ufffd", Type: "file"}, PathBase64: "L//+"},
+		{Path: "/a\"b\n", Type: "file"},
+		{Path: "/\ufffd\ufffd", Type: "file", PathBase64: "L//+"},
 	}
 	if d := cmp.Diff(want, got); d != "" {
 		t.Errorf("(-want +got)\n%s", d)

@@ -37,7 +37,7 @@ its time in UTC. Repeat the command to change --every or --keep.`,
 }
 
 func newCloneCommand(a *app) *cobra.Command {
-	m := &snapshotMaker{SnapshotOptions: client.SnapshotOptions{Clone: true}}
+	m := &snapshotMaker{Clone: true}
 	return m.command(a, &cobra.Command{
 		Use:   "clone SRC DST",
 		Short: "Make a writable copy of a tree, which shares its bytes unless they are in a bucket without versioning",

@@ -66,11 +66,11 @@ func cacheTiers(flags []string, configured []tier.Config) ([]tier.Config, error)
 func parseCache(s string) (tier.Config, error) {
 	c := tier.DefaultConfig()
 	rest := s
-	dir, last, ok := cutLast(rest, ":")
+	dir, last, ok := strings.CutLast(rest, ":")
 	if m := tier.Medium(last); ok && (m == tier.Memory || m == tier.SSD || m == tier.HDD) {
 		c.Medium = m
 		rest = dir
-		dir, last, ok = cutLast(rest, ":")
+		dir, last, ok = strings.CutLast(rest, ":")
 	}
 	if !ok || dir == "" {
 		return c, fmt.Errorf("--cache %q: want DIR:SIZE or DIR:SIZE:MEDIUM, where MEDIUM is memory, ssd or hdd", s)
@@ -86,14 +86,6 @@ func parseCache(s string) (tier.Config, error) {
 		return c, fmt.Errorf("--cache %q: %w", s, err)
 	}
 	return c, nil
-}
-
-func cutLast(s, sep string) (before, after string, ok bool) {
-	i := strings.LastIndex(s, sep)
-	if i < 0 {
-		return s, "", false
-	}
-	return s[:i], s[i+len(sep):], true
 }
 
 func addMemoryFlag(f *pflag.FlagSet, usage string) {

@@ -83,7 +83,7 @@ func New(disks ...Disk) *Set {
 // OfStore is New for a single store, of whose disk nothing is known but what check says.
 func OfStore(store *segment.Store, check func() error) *Set {
 	s := New()
-	s.disks = []*disk{{Disk: Disk{Health: unprobed(check)}, store: store, logRead: true}} // a single disk has no log
+	s.disks = []*disk{{Health: unprobed(check), store: store, logRead: true}} // a single disk has no log
 	return s
 }
 

@@ -21,7 +21,7 @@ func (b *Batch) WriteInline(inode uint64, offset int64, data []byte) bool {
 		return false
 	}
 	b.inode, b.inline, b.bytes = inode, wire.FromInline(bytes.Clone(data)), length
-	b.spans.Set(offset+length, block.Span{Extent: block.Extent{Offset: offset, Length: length}, Segment: block.InlineSegment, Stride: length})
+	b.spans.Set(offset+length, block.Span{Offset: offset, Length: length, Segment: block.InlineSegment, Stride: length})
 	return true
 }
 

@@ -59,7 +59,7 @@ func (w *Writer) Append(inode uint64, p []byte) (block.Span, error) {
 	if err != nil {
 		return block.Span{}, diskError("write segment", w.store.name(w.id), err)
 	}
-	span := block.Span{Extent: block.Extent{Length: n}, Segment: w.segment, Position: w.length, Stride: min(n, block.MaxRecord)}
+	span := block.Span{Length: n, Segment: w.segment, Position: w.length, Stride: min(n, block.MaxRecord)}
 	w.length, w.data = end, w.data+n
 	return span, nil
 }

@@ -119,7 +119,7 @@ func (s *Server) copyPart(ctx context.Context, c *call) error {
 func (s *Server) copy(ctx context.Context, c *call, job copying) error {
 	name, version, _ := strings.Cut(c.r.Header.Get(headerSource), "?versionId=")
 	name, err := url.QueryUnescape(name)
-	source := &call{target: target{op: opCopyObject}, who: c.who}
+	source := &call{op: opCopyObject, who: c.who}
 	if source.bucket, source.key, _ = strings.Cut(strings.TrimPrefix(name, "/"), "/"); err != nil || source.key == "" {
 		return invalid(codeInvalidArg, "x-amz-copy-source must be BUCKET/KEY, encoded as in a URL.")
 	}

@@ -107,7 +107,7 @@ func (n namer) move(ctx context.Context, c *call, to, name string, overwrite boo
 	}
 	begun := false
 	_, err := transfer.Move(ctx, n.client, []string{c.path}, to, transfer.MoveOptions{
-		Options: transfer.Options{Parallel: parallel}, NoClobber: !overwrite, Exact: name == to,
+		Parallel: parallel, NoClobber: !overwrite, Exact: name == to,
 		OnFileByFile: func(string, string, bool) { begun = true },
 		CheckLink: func(root, link, target string) error {
 			return c.who.authorize(access.Change{Op: access.Symlink, Path: link, To: target, Root: root})
@@ -130,7 +130,7 @@ func (n namer) delete(ctx context.Context, c *call) error {
 	}
 	err := c.keepAlive(func() error {
 		_, err := transfer.Remove(ctx, n.client, []string{c.path}, transfer.RemoveOptions{
-			Options: transfer.Options{Parallel: parallel}, Recursive: recursive, EmptyDirs: true,
+			Parallel: parallel, Recursive: recursive, EmptyDirs: true,
 		})
 		return err
 	})

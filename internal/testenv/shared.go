@@ -28,7 +28,7 @@ func (s *SharedS3) Server(tb testing.TB, kind Need) *S3 {
 	if p := s.servers[kind]; p != nil {
 		return p.S3
 	}
-	dir, err := os.MkdirTemp("", "millrace-s3-")
+	dir, err := os.MkdirTemp("", "millrace-s3-") //nolint:usetesting // it outlives the test
 	if err != nil {
 		tb.Fatal(err)
 	}

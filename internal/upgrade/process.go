@@ -101,7 +101,7 @@ func Begin(ctx context.Context, argv, environ []string, drop ...string) (*Proces
 	if fd == 0 {
 		return p, nil
 	}
-	f, m := os.NewFile(uintptr(fd), "manifest"), &manifest{State: State{Files: Files{}}}
+	f, m := os.NewFile(uintptr(fd), "manifest"), &manifest{Files: Files{}}
 	defer f.Close()
 	if err := json.NewDecoder(Reader(f)).Decode(m); err != nil {
 		return nil, fmt.Errorf("take over from the old binary: %w", err)

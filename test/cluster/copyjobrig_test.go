@@ -70,11 +70,11 @@ func (c *copying) put(t *testing.T, paths ...string) {
 }
 
 func copyOf(source, target string) client.Copy {
-	return client.Copy{CopySpec: client.CopySpec{Source: source, Target: target}}
+	return client.Copy{Source: source, Target: target}
 }
 
 func mirrorOf(source, target string) client.Copy {
-	return client.Copy{CopySpec: client.CopySpec{Source: source, Target: target, Delete: true}}
+	return client.Copy{Source: source, Target: target, Delete: true}
 }
 
 // try runs a job to its end, and returns it with the names that failed.

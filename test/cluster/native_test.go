@@ -85,7 +85,7 @@ func (n *native) segmentsWith(t *testing.T, data []byte) []string {
 		must.OK(t, filepath.WalkDir(n.segments, func(p string, _ fs.DirEntry, _ error) error {
 			f, err := os.Open(p)
 			if err != nil {
-				return nil //nolint:nilerr // others are deleted meanwhile
+				return nil // others are deleted meanwhile
 			}
 			defer f.Close()
 			for at, n := int64(0), len(piece); n == len(piece); at += int64(n - 64) {

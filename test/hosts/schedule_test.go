@@ -6,7 +6,7 @@ import (
 )
 
 func TestFramesShareTheRateButNotTheDelay(t *testing.T) {
-	s, start := schedule{Link: Link{Delay: time.Minute, Rate: maxBacklog / 2}}, time.Now()
+	s, start := schedule{Delay: time.Minute, Rate: maxBacklog / 2}, time.Now()
 	for i, c := range []struct {
 		at, due int // in seconds; due is 0 if it is dropped
 	}{{0, 61}, {0, 62}, {0, 0}, {1, 63}, {10, 71}} {

@@ -67,7 +67,7 @@ func newModeSite(t *testing.T, secure bool, env ...string) *modeSite {
 	t.Helper()
 	testenv.Require(t, testenv.Root)
 	dir, ctx, server := t.TempDir(), t.Context(), testenv.StartS3(t)
-	s := &modeSite{site: site{source: dir + "/source"}, bucket: server.Bucket(t, "modes"), options: server.Options(t)}
+	s := &modeSite{source: dir + "/source", bucket: server.Bucket(t, "modes"), options: server.Options(t)}
 	must.OK(t, errors.Join(os.Mkdir(s.source, 0o755),
 		os.WriteFile(dir+"/keys", []byte("[all]\naws_access_key_id = all\naws_secret_access_key = "+fileSecret+"\n"), 0o600)))
 	var err error

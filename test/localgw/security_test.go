@@ -42,7 +42,7 @@ type securedSite struct {
 
 func newSecuredSite(ctx context.Context, t *testing.T, ufsFlags ...string) *securedSite {
 	t.Helper()
-	s := &securedSite{site: site{source: t.TempDir()}, keys: map[string]client.Token{}}
+	s := &securedSite{source: t.TempDir(), keys: map[string]client.Token{}}
 	for _, name := range []string{"a/f", "b/f"} {
 		s.write(t, name, name, securedSize)
 	}

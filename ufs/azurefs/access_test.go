@@ -75,6 +75,7 @@ func TestAccounts(t *testing.T) {
 }
 
 func testFilesAreReadAgain(t *testing.T, c *testenv.Cloud) {
+	t.Helper()
 	f := suiteOf(c).Fixture(t)
 	sas := os.Getenv(testenv.AzureSASEnv)
 	for option, values := range map[string][2]string{

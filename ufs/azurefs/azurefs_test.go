@@ -63,6 +63,7 @@ func TestConformance(t *testing.T) {
 
 // Azurite by itself cannot copy.
 func testRenameWithoutTheServer(t *testing.T, c *testenv.Cloud) {
+	t.Helper()
 	testmode.Long(t)
 	w := suiteOf(c).Fixture(t).Writing(t, c.Emulator.Options(c.Emulator.URL))
 	for i, size := range []int{0, 1000, 17 << 20} {
@@ -74,6 +75,7 @@ func testRenameWithoutTheServer(t *testing.T, c *testenv.Cloud) {
 }
 
 func testResumedListSaysWhere(t *testing.T, c *testenv.Cloud) {
+	t.Helper()
 	testmode.Long(t)
 	w := suiteOf(c).Fixture(t).Writing(t, nil)
 	w.Create(t, "b", "x")
@@ -95,6 +97,7 @@ func testResumedListSaysWhere(t *testing.T, c *testenv.Cloud) {
 
 // Hadoop's driver and blobfuse mark directories by blobs without a slash.
 func testFolders(t *testing.T, c *testenv.Cloud) {
+	t.Helper()
 	testmode.Long(t)
 	f := suiteOf(c).Fixture(t)
 	w := f.Writing(t, nil)
@@ -135,6 +138,7 @@ func testFolders(t *testing.T, c *testenv.Cloud) {
 
 // No emulator has a hierarchical namespace, so this shows only what is sent to one.
 func testDirectoriesOfAHierarchicalAccount(t *testing.T, c *testenv.Cloud) {
+	t.Helper()
 	testmode.Long(t)
 	c.Intercept(func(w http.ResponseWriter, r *http.Request, server http.Handler) {
 		if r.URL.Query().Get("restype") == "account" {

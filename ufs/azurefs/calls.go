@@ -21,10 +21,10 @@ const copySourceHeader = "X-Ms-Copy-Source"
 
 // connect returns a client of the SDK that makes single attempts.
 func (b *bucket) connect() (*container.Client, error) {
-	options := &container.ClientOptions{ClientOptions: azcore.ClientOptions{
+	options := &container.ClientOptions{
 		Transport: transport{b}, Retry: policy.RetryOptions{MaxRetries: -1},
 		Telemetry: policy.TelemetryOptions{ApplicationID: "millrace"}, PerCallPolicies: []policy.Policy{transport{b}.policy()},
-	}}
+	}
 	if b.access.signer != nil {
 		return container.NewClientWithSharedKeyCredential(b.Endpoint+"/"+b.name, b.access.signer, options)
 	}

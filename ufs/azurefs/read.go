@@ -33,9 +33,10 @@ func (b *bucket) Head(ctx context.Context, key string, _ objstore.HeadOptions) (
 	if h.Get("X-Ms-Resource-Type") != "" {
 		b.namespace.Store(hierarchical)
 	}
-	head := objstore.Head{Header: propertiesOf(h), Now: b.http.ServerTime(h), Object: objstore.Object{
+	head := objstore.Head{
+		Header: propertiesOf(h), Now: b.http.ServerTime(h),
 		Key: key, ETag: h.Get("ETag"), Size: value(found.ContentLength), Modified: value(found.LastModified),
-	}}
+	}
 	head.Class, head.Folder = head.Header.Get(objstore.ClassHeader), name == key && isFolder(found.Metadata, head.Size)
 	return head, nil
 }

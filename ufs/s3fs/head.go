@@ -35,9 +35,10 @@ func (b *bucket) Head(ctx context.Context, key string, opts objstore.HeadOptions
 		}
 		return objstore.Head{}, b.fail(ctx, err)
 	}
-	head := objstore.Head{Now: b.serverTime(out.ResultMetadata), Object: objstore.Object{
+	head := objstore.Head{
+		Now: b.serverTime(out.ResultMetadata),
 		Key: key, ETag: aws.ToString(out.ETag), Modified: aws.ToTime(out.LastModified), Size: *out.ContentLength, Class: storageClass(out.StorageClass),
-	}}
+	}
 	if raw, ok := awsmiddleware.GetRawResponse(out.ResultMetadata).(*smithyhttp.Response); ok {
 		head.Header = raw.Header
 	}

@@ -32,7 +32,7 @@ func scanPage(s xmlScanner) (*page, error) {
 		root      = "ListBucketResult"
 		perObject = 300 // bytes, mostly
 	)
-	p := &page{Page: objstore.Page{Objects: make([]objstore.Object, 0, len(s.rest)/perObject+1)}}
+	p := &page{Objects: make([]objstore.Object, 0, len(s.rest)/perObject+1)}
 	if err := s.begin(root); err != nil {
 		return nil, err
 	}

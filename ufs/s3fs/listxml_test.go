@@ -32,13 +32,14 @@ func TestParsePage(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	want := &page{encoding: "url", Page: objstore.Page{
+	want := &page{
+		encoding: "url",
 		Objects: []objstore.Object{
 			{Key: "a+b%2Fc", ETag: `"x"`, Size: 12, Modified: time.Date(2024, 5, 6, 7, 8, 9, 10e6, time.UTC)},
 			{Key: `d&e<>'"`, Size: -1},
 		},
 		Prefixes: []string{"p/"}, More: true, Token: "t/=",
-	}}
+	}
 	if d := cmp.Diff(want, got, cmp.AllowUnexported(page{})); d != "" {
 		t.Errorf("(-want +got)\n%s", d)
 	}

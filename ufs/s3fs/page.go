@@ -48,9 +48,10 @@ func (b *bucket) listPage(ctx context.Context, in *s3.ListObjectsV2Input) (*page
 
 // pageOf returns what the SDK read.
 func pageOf(out *s3.ListObjectsV2Output) *page {
-	p := &page{encoding: string(out.EncodingType), Page: objstore.Page{
-		Objects: make([]objstore.Object, 0, len(out.Contents)), More: aws.ToBool(out.IsTruncated), Token: aws.ToString(out.NextContinuationToken),
-	}}
+	p := &page{
+		encoding: string(out.EncodingType),
+		Objects:  make([]objstore.Object, 0, len(out.Contents)), More: aws.ToBool(out.IsTruncated), Token: aws.ToString(out.NextContinuationToken),
+	}
 	for i := range out.Contents {
 		o := &out.Contents[i]
 		size := int64(-1)

@@ -3,7 +3,6 @@ package s3fs
 import (
 	"crypto/rand"
 	"maps"
-	"os"
 	"strings"
 	"testing"
 
@@ -18,7 +17,6 @@ import (
 var shared testenv.SharedS3
 
 func TestMain(m *testing.M) {
-	os.Unsetenv("AWS_CA_BUNDLE") // each store would parse that of this host, and need none of it
 	shared.M = m
 	goleak.VerifyTestMain(&shared)
 }

@@ -87,7 +87,7 @@ func (b *bucket) dropDeleted(ctx context.Context, prefix string, p *page) error 
 	}
 	// One page without a delimiter decides on all prefixes up to its last key.
 	in := b.listInput(objstore.Query{Prefix: prefix, After: strings.TrimSuffix(p.Prefixes[0], "/"), Most: b.PageSize})
-	flat := &page{Page: objstore.Page{More: true}}
+	flat := &page{More: true}
 	if len(p.Prefixes) > 1 {
 		if first, err := b.listNames(ctx, in); err == nil {
 			flat = first

@@ -259,9 +259,9 @@ func (n *Node) standAtOnce(address string) {
 	if !n.Alone() {
 		return
 	}
-	request := &raft.TimeoutNowRequest{RPCHeader: raft.RPCHeader{
+	request := &raft.TimeoutNowRequest{
 		ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(n.id), Addr: []byte(address),
-	}}
+	}
 	err := n.trans.TimeoutNow(raft.ServerID(n.id), raft.ServerAddress(address), request, &raft.TimeoutNowResponse{})
 	if err != nil {
 		n.deps.Log.Debug("the only master waits before it stands for election", "error", err)

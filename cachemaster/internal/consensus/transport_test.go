@@ -24,7 +24,7 @@ func voter(t *testing.T, id string) (_ *raft.NetworkTransport, asked *atomic.Int
 			select {
 			case rpc := <-trans.Consumer():
 				asked.Add(1)
-				rpc.Respond(&raft.RequestVoteResponse{RPCHeader: raft.RPCHeader{ID: []byte(id)}, Granted: true}, nil)
+				rpc.Respond(&raft.RequestVoteResponse{ID: []byte(id), Granted: true}, nil)
 			case <-t.Context().Done():
 				return
 			}

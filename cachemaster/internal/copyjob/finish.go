@@ -217,7 +217,7 @@ func (f *finisher) link(ctx context.Context, p pair) (later bool, _ error) {
 	if !later && len(f.groups) < maxGroups {
 		f.groups[src.group] = nil
 		if dst != nil {
-			f.groups[src.group] = &node{record: record{key: dst.key}, stored: &stored{inode: dst.stored.inode}}
+			f.groups[src.group] = &node{key: dst.key, stored: &stored{inode: dst.stored.inode}}
 		}
 	}
 	inDir := len(f.dirs) > 0 && f.dirs[len(f.dirs)-1].a.key == src.key[:strings.LastIndexByte(src.key, '/')+1]

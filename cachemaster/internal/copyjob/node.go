@@ -78,7 +78,7 @@ type nodes = iter.Seq2[*node, error]
 // nodeOf describes what was listed at a path below the root.
 func nodeOf(ns *namespace.Namespace, f *namespace.File, below string) *node {
 	info := &f.Info
-	s := &stored{record: record{key: below, kind: syscall.S_IFREG}, modified: info.MTime, hasAttr: info.Attr != nil, denied: info.Denied}
+	s := &stored{key: below, kind: syscall.S_IFREG, modified: info.MTime, hasAttr: info.Attr != nil, denied: info.Denied}
 	s.isObject = !s.hasAttr && !namespace.IsFileSystem(f.Mount)
 	if info.Type == ufs.Dir {
 		s.kind = syscall.S_IFDIR

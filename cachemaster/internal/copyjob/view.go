@@ -85,7 +85,7 @@ func (v *viewer) listed(ctx context.Context, n *node) {
 func (v *viewer) unlisted(ctx context.Context, n *node) {
 	if at, _ := v.Namespace.PlaceOf(n.path); followsLinks(at.Mount) && gap(n) == nil {
 		key := v.key(n.path)
-		v.recordedBefore(ctx, &node{record: record{key: key}})
+		v.recordedBefore(ctx, &node{key: key})
 		if r := v.manifests.take(key); r != nil && !r.isRegular() {
 			v.give(&node{record: *r, manifest: r})
 			return
@@ -160,7 +160,7 @@ func (v *viewer) give(n *node) {
 		v.files.add(n)
 	}
 	for _, key := range dirsBetween(v.last, n.key) {
-		v.send(&node{record: record{key: key, kind: syscall.S_IFDIR, private: true}})
+		v.send(&node{key: key, kind: syscall.S_IFDIR, private: true})
 	}
 	v.last = n.key
 	if n.from != nil && n.from.nested && (n.kind == syscall.S_IFCHR || n.kind == syscall.S_IFBLK) {

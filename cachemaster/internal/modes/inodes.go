@@ -89,7 +89,7 @@ func (c *Checker) findInode(ctx context.Context, id uint64, name string) (at pla
 // reach goes from the root of a volume to an inode. Its owner always gets there, and may have it open.
 func (c *Checker) reach(t *tree.Tx, m fsm.Mount, n tree.Inode) (at place, _ error) {
 	root := t.At(m.ID, "")
-	top := c.placeOf(place{file: file{path: string(m.Path)}, mount: m}, "", root)
+	top := c.placeOf(place{path: string(m.Path), mount: m}, "", root)
 	if n.ID == root.ID {
 		return top, nil
 	}

@@ -104,7 +104,7 @@ func (w *walk) into(ctx context.Context, dir string) (at place, err error) {
 
 // below returns the place of a name in dir, without what is there.
 func below(dir place, m fsm.Mount, p string) place {
-	at := place{file: file{path: p}, mount: m, linked: dir.linked, public: dir.public && access.PermitsAll(dir.attr, access.MaySearch)}
+	at := place{path: p, mount: m, linked: dir.linked, public: dir.public && access.PermitsAll(dir.attr, access.MaySearch)}
 	if m.ID != dir.mount.ID {
 		return at
 	}

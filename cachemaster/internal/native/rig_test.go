@@ -121,7 +121,7 @@ func newRig(t *testing.T, seed uint64, uri string, options map[string]string) *r
 }
 
 func caller() *authz.Caller {
-	return &authz.Caller{Caller: security.Caller{Identity: security.Identity{Role: security.Worker}}, Rights: access.All("tester")}
+	return &authz.Caller{Identity: security.Identity{Role: security.Worker}, Rights: access.All("tester")}
 }
 
 // logf adds to what a test that fails prints.

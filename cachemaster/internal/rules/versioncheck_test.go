@@ -92,8 +92,8 @@ func TestVersionCheckOfATree(t *testing.T) {
 	pool := members.NewPool(security.Transport{}, time.Minute, nil)
 	defer pool.Close()
 	check := &versionCheck{
-		versionChecks: versionChecks{state: func() *fsm.State { return st }, ns: ns, conns: pool, log: slog.New(slog.DiscardHandler)},
-		worker:        members.Worker{ID: "w", Address: l.Addr().String()}, lookups: make(chan struct{}, 1),
+		state: func() *fsm.State { return st }, ns: ns, conns: pool, log: slog.New(slog.DiscardHandler),
+		worker: members.Worker{ID: "w", Address: l.Addr().String()}, lookups: make(chan struct{}, 1),
 	}
 	round := func(want error, outdated int) {
 		t.Helper()

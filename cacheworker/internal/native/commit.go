@@ -103,7 +103,7 @@ func (d *draft) beginCommit(ctx context.Context, r Request, data []byte, wanted 
 	}
 	life, cancel := context.WithCancel(d.s.commits.Life)
 	began := time.Now()
-	a := &committing{number: d.number, wanted: time.AfterFunc(wanted, cancel), done: make(chan struct{}), outcome: outcome{err: err}}
+	a := &committing{number: d.number, wanted: time.AfterFunc(wanted, cancel), done: make(chan struct{}), err: err}
 	d.ending = d.s.commits.Start(func() {
 		defer close(a.done)
 		defer cancel()

@@ -168,7 +168,7 @@ func (f *File) advance(s *stream, e block.Extent, found Outcome, from Source) Pl
 		return Plan{}
 	}
 	s.ahead = end
-	return Plan{Extent: block.Extent{Offset: start, Length: end - start}, RequestSize: size, stream: s.first}
+	return Plan{Offset: start, Length: end - start, RequestSize: size, stream: s.first}
 }
 
 // planEnd rounds the end of a plan up to a page, whose rest would be fetched anyway, and then down to whole requests.

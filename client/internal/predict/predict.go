@@ -190,7 +190,7 @@ func (p *Predictor[F]) directory(file string, first bool) *directory {
 		d, p.finished = p.finished, nil
 		d.runs[0].last = file
 	default:
-		d = &directory{account: account{prefix: block.PageSize}}
+		d = &directory{prefix: block.PageSize}
 	}
 	p.dirs.Add(name, d)
 	return d

@@ -158,7 +158,7 @@ func TestWhoIsAskedBesideAReplica(t *testing.T) {
 	f.router.members.cur = m
 	began := time.Now()
 	second := func(slow int) int {
-		h := hedge{read: hedgedRead{f: f, key: key, from: &Worker{member: member{id: order[slow]}}, began: began}}
+		h := hedge{read: hedgedRead{f: f, key: key, from: &Worker{id: order[slow]}, began: began}}
 		w, _, _ := h.next()
 		if w == nil {
 			return -1

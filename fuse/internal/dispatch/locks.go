@@ -76,8 +76,8 @@ func (d *dispatcher) withLocks(in *gofuse.LkIn, answer func(*locktable.File, *lo
 		}
 	}
 	r := &locktable.Request{
-		Owner:      locktable.Owner{ID: in.Owner},
-		Range:      filelock.Range{Start: in.Lk.Start, End: min(in.Lk.End, filelock.EOF), Exclusive: in.Lk.Typ == syscall.F_WRLCK},
+		ID:    in.Owner,
+		Start: in.Lk.Start, End: min(in.Lk.End, filelock.EOF), Exclusive: in.Lk.Typ == syscall.F_WRLCK,
 		Descriptor: d.descriptor(h),
 		Path:       h.Ops.Path(), Handle: in.Fh, Flushes: h.Flushes, PID: in.Lk.Pid, UID: in.Uid, Thread: in.Pid,
 	}

@@ -75,7 +75,7 @@ func wantOrder(t *testing.T, requests func(fs gofuse.RawFileSystem, interrupt <-
 }
 
 func by(thread uint32, node uint64) gofuse.InHeader {
-	return gofuse.InHeader{NodeId: node, Caller: gofuse.Caller{Pid: thread}}
+	return gofuse.InHeader{NodeId: node, Pid: thread}
 }
 
 func TestAnOrphanIsTakenBackAndKeepsItsTurn(t *testing.T) {

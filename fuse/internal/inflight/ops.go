@@ -42,7 +42,7 @@ func (w wrapper) forget(out *gofuse.EntryOut) {
 }
 
 func (w wrapper) release(node, handle uint64) {
-	w.RawFileSystem.Release(nil, &gofuse.ReleaseIn{InHeader: gofuse.InHeader{NodeId: node}, Fh: handle})
+	w.RawFileSystem.Release(nil, &gofuse.ReleaseIn{NodeId: node, Fh: handle})
 }
 
 func (w wrapper) Forget(node, count uint64) {

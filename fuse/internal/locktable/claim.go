@@ -59,7 +59,7 @@ func (f *File) newClaim(r *Request, index WALIndex) (c claim) {
 		file := f.t.newFile(key)
 		file.shared, file.ofClaim = true, true
 		c = append(c, claimedLock{file, &Request{
-			Range: filelock.Range{Start: start, End: end, Exclusive: true}, Descriptor: d, Path: r.Path, Flushes: true, PID: r.PID, UID: r.UID,
+			Start: start, End: end, Exclusive: true, Descriptor: d, Path: r.Path, Flushes: true, PID: r.PID, UID: r.UID,
 		}})
 	}
 	if database, ok := index.Database(); ok {

@@ -117,7 +117,7 @@ func (r *rig) flock(file int, exclusive bool) *Request {
 // fcntl returns the request of a process that has one open file, of the same number.
 func (r *rig) fcntl(owner int, start, end uint64, exclusive bool) *Request {
 	id := uint64(max(owner, -owner))
-	return &Request{Owner: Owner{ID: id}, Range: filelock.Range{Start: start, End: end, Exclusive: exclusive}, Descriptor: r, Handle: id, Flushes: owner > 0}
+	return &Request{ID: id, Start: start, End: end, Exclusive: exclusive, Descriptor: r, Handle: id, Flushes: owner > 0}
 }
 
 func (r *rig) tryLock(q *Request) error { return r.TryLock(r.t.Context(), q) }

@@ -69,7 +69,7 @@ func TestSlowFollowerLosesEventsAndIsTold(t *testing.T) {
 	}
 	const opens = 4 * subscriberQueue
 	for range opens {
-		o.Open(nil, &gofuse.OpenIn{InHeader: gofuse.InHeader{NodeId: gofuse.FUSE_ROOT_ID}}, &gofuse.OpenOut{})
+		o.Open(nil, &gofuse.OpenIn{NodeId: gofuse.FUSE_ROOT_ID}, &gofuse.OpenOut{})
 	}
 	var got, lost int64
 	for got+lost < opens {

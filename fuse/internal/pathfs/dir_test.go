@@ -27,7 +27,7 @@ import (
 func (f *rig) openDir(t *testing.T, node uint64) (fh uint64) {
 	t.Helper()
 	var od gofuse.OpenOut
-	if st := f.raw.OpenDir(nil, &gofuse.OpenIn{InHeader: gofuse.InHeader{NodeId: node}}, &od); st != gofuse.OK {
+	if st := f.raw.OpenDir(nil, &gofuse.OpenIn{NodeId: node}, &od); st != gofuse.OK {
 		t.Fatal(st)
 	}
 	t.Cleanup(func() { f.raw.ReleaseDir(&gofuse.ReleaseIn{Fh: od.Fh}) })
@@ -173,7 +173,7 @@ func TestHugeDirectory(t *testing.T) {
 		t.Fatal(st)
 	}
 	var od gofuse.OpenOut
-	if st := f.raw.OpenDir(nil, &gofuse.OpenIn{InHeader: gofuse.InHeader{NodeId: d.NodeId}}, &od); st != gofuse.OK {
+	if st := f.raw.OpenDir(nil, &gofuse.OpenIn{NodeId: d.NodeId}, &od); st != gofuse.OK {
 		t.Fatal(st)
 	}
 	buf := make([]byte, 128<<10)

@@ -60,7 +60,7 @@ func (f *rig) lookup(t *testing.T, parent uint64, name string) (gofuse.EntryOut,
 
 func (f *rig) open(node uint64, flags int) (gofuse.OpenOut, gofuse.Status) {
 	var out gofuse.OpenOut
-	st := f.raw.Open(nil, &gofuse.OpenIn{InHeader: gofuse.InHeader{NodeId: node}, Flags: uint32(flags)}, &out)
+	st := f.raw.Open(nil, &gofuse.OpenIn{NodeId: node, Flags: uint32(flags)}, &out)
 	return out, st
 }
 
@@ -97,7 +97,7 @@ func TestListingPrimesOpens(t *testing.T) {
 	f := newRig(t, c)
 	dir, _ := f.lookup(t, kernel.RootID, "many")
 	var od gofuse.OpenOut
-	if st := f.raw.OpenDir(nil, &gofuse.OpenIn{InHeader: gofuse.InHeader{NodeId: dir.NodeId}}, &od); st != gofuse.OK {
+	if st := f.raw.OpenDir(nil, &gofuse.OpenIn{NodeId: dir.NodeId}, &od); st != gofuse.OK {
 		t.Fatal(st)
 	}
 	asked := c.Stats.Load()
@@ -159,7 +159,7 @@ func TestOpenOfSupersededNode(t *testing.T) {
 		t.Error(st)
 	}
 	var attr gofuse.AttrOut
-	if f.raw.GetAttr(nil, &gofuse.GetAttrIn{InHeader: gofuse.InHeader{NodeId: old.NodeId}}, &attr); attr.Size != 5 {
+	if f.raw.GetAttr(nil, &gofuse.GetAttrIn{NodeId: old.NodeId}, &attr); attr.Size != 5 {
 		t.Error("the size of a node changed")
 	}
 }
@@ -203,7 +203,7 @@ func TestAttributesLastWhileOpen(t *testing.T) {
 	x, _ := f.lookup(t, kernel.RootID, "x")
 	valid := func() time.Duration {
 		var attr gofuse.AttrOut
-		if st := f.raw.GetAttr(nil, &gofuse.GetAttrIn{InHeader: gofuse.InHeader{NodeId: x.NodeId}}, &attr); st != gofuse.OK {
+		if st := f.raw.GetAttr(nil, &gofuse.GetAttrIn{NodeId: x.NodeId}, &attr); st != gofuse.OK {
 			t.Fatal(st)
 		}
 		return attr.Timeout()
@@ -296,7 +296,7 @@ func TestNamesThatCannotBe(t *testing.T) {
 	if _, st := f.open(d.NodeId, os.O_RDONLY); st != gofuse.EISDIR {
 		t.Error(st)
 	}
-	if st := f.raw.OpenDir(nil, &gofuse.OpenIn{InHeader: gofuse.InHeader{NodeId: x.NodeId}}, &gofuse.OpenOut{}); st != gofuse.ENOTDIR {
+	if st := f.raw.OpenDir(nil, &gofuse.OpenIn{NodeId: x.NodeId}, &gofuse.OpenOut{}); st != gofuse.ENOTDIR {
 		t.Error(st)
 	}
 }

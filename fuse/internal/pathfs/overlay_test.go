@@ -58,7 +58,7 @@ func TestOpenWithoutAName(t *testing.T) {
 		t.Error("the new version is not read: ", st)
 	}
 	var attr gofuse.AttrOut
-	in := &gofuse.GetAttrIn{InHeader: gofuse.InHeader{NodeId: x.NodeId}}
+	in := &gofuse.GetAttrIn{NodeId: x.NodeId}
 	if st := f.raw.GetAttr(nil, in, &attr); st != gofuse.OK || attr.Size != 10 || attr.Timeout() != 0 {
 		t.Errorf("%v: %d bytes, valid for %v", st, attr.Size, attr.Timeout())
 	}

@@ -38,7 +38,7 @@ func newUnopenedRig(t *testing.T, c cluster) *rig {
 func (f *rig) readNode(t testing.TB, node uint64, n int) gofuse.Status {
 	t.Helper()
 	buf := make([]byte, n)
-	in := &gofuse.ReadIn{InHeader: gofuse.InHeader{NodeId: node}, Size: uint32(n)}
+	in := &gofuse.ReadIn{NodeId: node, Size: uint32(n)}
 	res, st := f.raw.Read(nil, in, buf)
 	if st != gofuse.OK {
 		return st
@@ -107,7 +107,7 @@ func TestNoOpenOfDeletedObject(t *testing.T) {
 	f.Entries.Drop("/x")
 	asked := c.Stats.Load()
 	var attr gofuse.AttrOut
-	st := f.raw.GetAttr(nil, &gofuse.GetAttrIn{InHeader: gofuse.InHeader{NodeId: x.NodeId}}, &attr)
+	st := f.raw.GetAttr(nil, &gofuse.GetAttrIn{NodeId: x.NodeId}, &attr)
 	if st != gofuse.OK || attr.Size != 100_000 || attr.Timeout() < time.Minute || c.Stats.Load() != asked {
 		t.Errorf("%v: %d bytes, valid for %v; a master was asked %d times", st, attr.Size, attr.Timeout(), c.Stats.Load()-asked)
 	}
@@ -122,7 +122,7 @@ func (f *rig) beginRead(node uint64) <-chan unopenedRead {
 	done := make(chan unopenedRead, 1)
 	go func() {
 		buf := make([]byte, 4096)
-		res, st := f.raw.Read(nil, &gofuse.ReadIn{InHeader: gofuse.InHeader{NodeId: node}, Size: 4096}, buf)
+		res, st := f.raw.Read(nil, &gofuse.ReadIn{NodeId: node, Size: 4096}, buf)
 		if st != gofuse.OK {
 			done <- unopenedRead{status: st}
 			return
@@ -149,7 +149,7 @@ func TestUnopenedStaysWhileItIsRead(t *testing.T) {
 	c.Put("/x", 50_000, "v2")
 	f.Entries.Drop("/x")
 	var attr gofuse.AttrOut
-	if st := f.raw.GetAttr(nil, &gofuse.GetAttrIn{InHeader: gofuse.InHeader{NodeId: x.NodeId}}, &attr); st != gofuse.OK || attr.Size != 100_000 {
+	if st := f.raw.GetAttr(nil, &gofuse.GetAttrIn{NodeId: x.NodeId}, &attr); st != gofuse.OK || attr.Size != 100_000 {
 		t.Errorf("%v: the node has %d bytes while it is read", st, attr.Size)
 	}
 	y, _ := f.lookup(t, kernel.RootID, "x")
@@ -254,7 +254,7 @@ func TestUnopenedReadsAllocateNothing(t *testing.T) {
 	f.Files.Spliced = openfile.Span{From: 1, To: 0}
 	x, _ := f.lookup(t, kernel.RootID, "x")
 	buf := make([]byte, 4096)
-	in := &gofuse.ReadIn{InHeader: gofuse.InHeader{NodeId: x.NodeId}, Size: 4096}
+	in := &gofuse.ReadIn{NodeId: x.NodeId, Size: 4096}
 	n := testing.AllocsPerRun(500, func() {
 		res, st := f.raw.Read(nil, in, buf)
 		if st != gofuse.OK {
@@ -271,7 +271,7 @@ func TestUnopenedReadsAllocateNothing(t *testing.T) {
 // Two READs that come first at the same time: one's file serves both.
 func TestUnopenedTwice(t *testing.T) {
 	u := newUnopened()
-	n := &node{id: 64, version: version{fileID: block.FileID{1}}}
+	n := &node{id: 64, fileID: block.FileID{1}}
 	a, b := &nodeFile{openFile: &openFile{node: n}}, &nodeFile{openFile: &openFile{node: n}}
 	if o, out := u.add(a); o != a || len(out) != 0 {
 		t.Fatal(o, out)

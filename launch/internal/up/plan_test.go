@@ -32,7 +32,7 @@ func TestDefaultMemory(t *testing.T) {
 
 // What nobody said the size of has at the next start the size of the first.
 func TestSizesAreKept(t *testing.T) {
-	first := &Plan{Request: Request{DataDir: t.TempDir()}}
+	first := &Plan{DataDir: t.TempDir()}
 	if err := first.planStorage(); err != nil {
 		t.Fatal(err)
 	}
@@ -47,7 +47,7 @@ func TestSizesAreKept(t *testing.T) {
 		want  size.Bytes // memory
 	}{
 		{"nothing is said", Plan{}, nil, 5 * size.MiB},
-		{"no memory is asked for", Plan{Request: Request{MemoryGiven: true}}, nil, 0},
+		{"no memory is asked for", Plan{MemoryGiven: true}, nil, 0},
 		{"a directory in memory", Plan{}, []tier.Config{{Dir: "/r", Medium: tier.Memory}}, 0},
 	} {
 		p := c.plan
@@ -71,7 +71,7 @@ func TestLayoutIsKept(t *testing.T) {
 	dir := t.TempDir()
 	master := map[string]string{"grpc": "127.0.0.1:7760", "raft": "127.0.0.1:0"}
 	worker := map[string]string{"grpc": "127.0.0.1:7770"}
-	p := &Plan{Request: Request{DataDir: dir, MasterListen: master, WorkerListen: worker, Masters: 3, Workers: 1}}
+	p := &Plan{DataDir: dir, MasterListen: master, WorkerListen: worker, Masters: 3, Workers: 1}
 	if err := p.planInstances(); err != nil {
 		t.Fatal(err)
 	}
@@ -79,7 +79,7 @@ func TestLayoutIsKept(t *testing.T) {
 	if err := p.Layout.Write(dir); err != nil {
 		t.Fatal(err)
 	}
-	again := &Plan{Request: Request{DataDir: dir, MasterListen: master, WorkerListen: worker, Workers: 2}}
+	again := &Plan{DataDir: dir, MasterListen: master, WorkerListen: worker, Workers: 2}
 	if err := again.planInstances(); err != nil {
 		t.Fatal(err)
 	}
@@ -87,7 +87,7 @@ func TestLayoutIsKept(t *testing.T) {
 		t.Errorf("%d instances (-want +got)\n%s", len(again.Layout.Instances), d)
 	}
 	master["grpc"] = "127.0.0.1:9999"
-	if err := (&Plan{Request: Request{DataDir: dir, MasterListen: master, WorkerListen: worker}}).planInstances(); err == nil || !strings.Contains(err.Error(), "it has listened there since its first start") {
+	if err := (&Plan{DataDir: dir, MasterListen: master, WorkerListen: worker}).planInstances(); err == nil || !strings.Contains(err.Error(), "it has listened there since its first start") {
 		t.Error(err)
 	}
 }

@@ -21,7 +21,7 @@ import (
 )
 
 func newSection() *section {
-	return &section{exam: &exam{Input: Input{Settings: launch.DefaultSettings()}}}
+	return &section{exam: &exam{Settings: launch.DefaultSettings()}}
 }
 
 // the returns the finding of a check, which must be the only one of its name.
