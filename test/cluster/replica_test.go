@@ -274,12 +274,16 @@ func TestDataLargerThanAHost(t *testing.T) {
 	}
 	epoch(true)
 	c.awaitCached(t, (count+8)*size)
+	cached, err := host.Metric(t.Context(), "millrace_tier_cached_bytes")
+	must.OK(t, err)
+	elsewhere := count - cached/size
 	for _, askDescriptor := range []bool{true, false, true} {
 		const relayed, declined = "millrace_worker_peer_read_bytes_total", "millrace_worker_replicas_declined_total"
 		r, d := c.sum(t, relayed), c.sum(t, declined)
 		epoch(askDescriptor)
-		if r, d = c.sum(t, relayed)-r, c.sum(t, declined)-d; r != 0 || d == 0 || d > count-8 {
-			t.Errorf("%v bytes went through the host's worker, which declined %v times", r, d)
+		eventually(t, "the client reports its reads, in batches", func() bool { return c.sum(t, declined) >= d+max(elsewhere, 1) })
+		if r, d = c.sum(t, relayed)-r, c.sum(t, declined)-d; r != 0 || d != elsewhere {
+			t.Errorf("%v bytes went through the host's worker, which declined %v times for %v files", r, d, elsewhere)
 		}
 	}
 	if n := c.sum(t, "millrace_tier_evicted_bytes_total"); n != 0 {
