@@ -65,7 +65,7 @@ func (j jvm) options() []string {
 	if j.lists != "" {
 		classes = "-XX:DumpLoadedClassList=" + filepath.Join(j.lists, "%p.classes")
 	}
-	return []string{classes, "-XX:TieredStopAtLevel=1", "-XX:-UsePerfData"}
+	return []string{classes, "-XX:TieredStopAtLevel=1", "-XX:-UsePerfData", "-Xlog:disable", "-Xlog:all=warning:stderr"} // not in the output
 }
 
 // keepClasses makes the archive from the records.

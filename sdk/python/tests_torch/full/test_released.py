@@ -36,6 +36,8 @@ def test_states(released, client, kind, workers, world, seed):
     def loader(package, missing):
         settings = {"seed": seed, "rank": world - 1, "world": world}
         options = {"num_workers": workers, "collate_fn": list}
+        if workers:  # they can import neither the release nor the lambda
+            options["multiprocessing_context"] = "fork"
         if kind == "shards":
             shards = package.ShardDataset("/readme", client=client, **settings)
             return StatefulDataLoader(shards, 4, **options)
