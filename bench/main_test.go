@@ -13,6 +13,8 @@ import (
 	"syscall"
 	"testing"
 
+	"golang.org/x/sync/errgroup"
+
 	"millrace/bench/score"
 	"millrace/bench/suite"
 	"millrace/bench/system"
@@ -113,17 +115,22 @@ func TestEveryTargetIsMeasured(t *testing.T) {
 	testenv.Require(t, testenv.Passthrough, testenv.Released)
 	testenv.Python(t)
 	ofPeer := regexp.MustCompile("peer|" + strings.Join(suite.Names(system.Peers()), "|"))
+	var suites errgroup.Group // t.Parallel does nothing for a test that is alone
+	suites.SetLimit(4)
+	defer func() { must.OK(t, suites.Wait()) }()
 	check := func(name string, rows ...string) {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			if name == "training" {
-				testenv.RequireCommand(t, work.TorchPython(), "-c", "import safetensors, torch")
-			}
-			for _, f := range measure(t, "-suite", name, "-only", strings.Join(rows, ",")).Findings {
-				if f.Verdict == score.NotMeasured && !ofPeer.MatchString(f.What) {
-					t.Errorf("%+v", f)
+		suites.Go(func() error {
+			t.Run(name, func(t *testing.T) {
+				if name == "training" {
+					testenv.RequireCommand(t, work.TorchPython(), "-c", "import safetensors, torch")
 				}
-			}
+				for _, f := range measure(t, "-suite", name, "-only", strings.Join(rows, ",")).Findings {
+					if f.Verdict == score.NotMeasured && !ofPeer.MatchString(f.What) {
+						t.Errorf("%+v", f)
+					}
+				}
+			})
+			return nil
 		})
 	}
 	check("native", "repair")

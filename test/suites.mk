@@ -24,16 +24,19 @@ TEST_SEED := $(if $(filter gate,$(SUITE)),$(or $(SEED),1),$(FULL_SEED))
 RACE ?= $(if $(filter races stress,$(SUITE)),1)
 PROGRAM := $(if $(RACE),bin/race/millrace,bin/millrace)
 
-# The slowest packages start first, so that none of them runs on its own at the end.
+every-package = $(patsubst millrace/%,./%,$(shell $(GO) list ./...))
+
+# The slowest packages start first, so that none of them runs on its own at the end. Beside them
+# run the many that mostly wait. Those that keep all processors busy come last.
 ALL_PACKAGES := $(filter ./...,$(PKG))
-PACKAGES := $(if $(ALL_PACKAGES),./test/cluster ./test/e2e ./test/hadoop ./test/upgrade ./cachemaster ./cmd/... ./tier ./cacheworker ./fuse ./ufs/... ./test/...) $(PKG)
+PACKAGES = $(if $(ALL_PACKAGES),./test/cluster ./test/e2e ./test/hadoop ./test/upgrade $(filter-out ./test/% ./ufs/%,$(every-package)) ./ufs/...) $(PKG)
 
 gate.target := test
-gate.go := $(PACKAGES) -- -short -count=1
+gate.go = $(PACKAGES) -- -short -count=1
 full.target := test-full
-full.go := $(PACKAGES) -- -count=1 -shuffle=$(TEST_SEED)
+full.go = $(PACKAGES) -- -count=1 -shuffle=$(TEST_SEED)
 races.target := test-go SUITE=races
-races.go := $(PACKAGES) -- -short -count=1 -shuffle=$(TEST_SEED) $(if $(RACE_TESTS),-run '^($(RACE_TESTS))\b')
+races.go = $(PACKAGES) -- -short -count=1 -shuffle=$(TEST_SEED) $(if $(RACE_TESTS),-run '^($(RACE_TESTS))\b')
 stress.target := stress
 stress.go = $(if $(ALL_PACKAGES),-changed $(BASE),$(PKG)) -- -count=$(COUNT) -shuffle=$(TEST_SEED)
 
@@ -62,8 +65,6 @@ ifeq ($(ALL_PACKAGES)$(RACE),./...)
 else
 	$(MAKE) --keep-going $(if $(ALL_PACKAGES),test-api) test SUITE=full SEED=$(FULL_SEED)
 endif
-
-every-package = $(patsubst millrace/%,./%,$(shell $(GO) list ./...))
 
 # The parts of the full suite. The last has every package that no other one names.
 part.cluster := ./test/cluster ./test/simulation ./test/setup
