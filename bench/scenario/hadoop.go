@@ -67,7 +67,8 @@ func (s *hadoopSite) start(ctx context.Context, jars string) error {
 	s.java, err = hadoop.New(ctx, jars, s.Dir, map[string]string{
 		"fs.s3a.endpoint": far.URL, "fs.s3a.endpoint.region": far.Region, "fs.s3a.path.style.access": "true",
 		"fs.s3a.aws.credentials.provider":          "software.amazon.awssdk.auth.credentials.EnvironmentVariableCredentialsProvider",
-		"fs.s3a.change.detection.version.required": "false", // the objects are written as files, and so have no ETags
+		"fs.s3a.change.detection.version.required": "false",   // the objects are written as files, and so have no ETags
+		"fs.s3a.input.stream.type":                 "classic", // the default stream needs them
 	})
 	if err == nil {
 		s.java.Env = system.Env(far)
