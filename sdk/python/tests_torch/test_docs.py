@@ -5,17 +5,14 @@ import signal
 from pathlib import Path
 from typing import Any
 
-import pytest
-
 import millrace
 from training import FILES, assert_once, examples, length, number, run_guide
 
 
-def test_docs(root: Path, client: millrace.Client, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_docs(root: Path, client: millrace.Client) -> None:
     """Run the examples of docs/python.md that need torch or the program, which are marked py."""
     (root / "images").mkdir()
     (root / "images" / "0.jpg").write_bytes(b"hello")
-    monkeypatch.setenv("XDG_CACHE_HOME", str(root.parent))
     client.expire()
     space: dict[str, Any] = {"client": client, "decode": length}
     for block in examples("python.md"):

@@ -19,7 +19,6 @@ EXAMPLES = Path(__file__).parents[1] / "examples"
 def test_an_epoch(
     name: str, made: int, count: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: Any
 ) -> None:
-    monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / "cache"))
     root, copy = tmp_path / "root", tmp_path / "copy"
     root.mkdir()
     cache = PrivateCache(f"file://{root}", size="1GiB")
