@@ -26,10 +26,9 @@ PROGRAM := $(if $(RACE),bin/race/millrace,bin/millrace)
 
 every-package = $(patsubst millrace/%,./%,$(shell $(GO) list ./...))
 
-# The slowest packages start first, so that none of them runs on its own at the end. Beside them
-# run the many that mostly wait. Those that keep all processors busy come last.
+# The slowest packages start first, so that none of them runs on its own at the end.
 ALL_PACKAGES := $(filter ./...,$(PKG))
-PACKAGES = $(if $(ALL_PACKAGES),./test/cluster ./test/e2e ./test/hadoop ./test/upgrade $(filter-out ./test/% ./ufs/%,$(every-package)) ./ufs/...) $(PKG)
+PACKAGES := $(if $(ALL_PACKAGES),./test/cluster ./test/e2e ./test/hadoop ./test/upgrade ./cachemaster ./cmd/... ./tier ./cacheworker ./fuse ./ufs/... ./test/...) $(PKG)
 
 gate.target := test
 gate.go = $(PACKAGES) -- -short -count=1

@@ -7,10 +7,11 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 )
 
 // Release is the commit that a release was built from. Clusters of each are upgraded
-// to this build, and back.
+// to this build.
 type Release string
 
 // The releases. test/apidiff.sh reads the last one.
@@ -18,10 +19,16 @@ const (
 	FirstRelease  Release = "d5c03a6c2f954458c5d9268c5594478643d6bbdf"
 	SecondRelease Release = "50e7e1a8df017f5406b9122389f34641525dcb83"
 	ThirdRelease  Release = "3e567cdb52a6e7479940e3d552cb39c39d9ad279"
+	FourthRelease Release = "d706dbc8a394380a6a7678d4a88faac734d08ca2"
 )
 
 // Releases returns all of them, the oldest first.
-func Releases() []Release { return []Release{FirstRelease, SecondRelease, ThirdRelease} }
+func Releases() []Release { return []Release{FirstRelease, SecondRelease, ThirdRelease, FourthRelease} }
+
+// AtLeast reports whether the release is the other one, or a later one.
+func (r Release) AtLeast(other Release) bool {
+	return slices.Index(Releases(), r) >= slices.Index(Releases(), other)
+}
 
 // repository returns the folder of the working tree that this program runs in.
 func repository() (string, error) {

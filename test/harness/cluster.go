@@ -46,6 +46,8 @@ type Config struct {
 	// Commands and clients are an administrator's; mounts may read everything.
 	Secure     bool
 	LocalRoots []string
+	// CA is the directory of an existing certificate authority; empty: a new one is made.
+	CA string
 	// Env is added to the environment of every process.
 	Env []string
 	// Stderr is that of every process; see Process.

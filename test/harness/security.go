@@ -31,7 +31,12 @@ func (p *Process) Certify(a *security.Authority) error {
 
 // secure makes the authority and the administrator of a cluster with Config.Secure.
 func (c *Cluster) secure() (err error) {
-	if c.Authority, err = security.CreateAuthority(filepath.Join(c.cfg.Dir, "ca"), "test", securitytest.Life); err != nil {
+	if c.cfg.CA != "" {
+		c.Authority, err = security.OpenAuthority(c.cfg.CA)
+	} else {
+		c.Authority, err = security.CreateAuthority(filepath.Join(c.cfg.Dir, "ca"), "test", securitytest.Life)
+	}
+	if err != nil {
 		return err
 	}
 	if err := c.Authority.Issue(c.AdminDir(), security.Admin, "root", securitytest.Life); err != nil {
