@@ -512,6 +512,7 @@ func TestAllAtOnce(t *testing.T) {
 				d := s.current()[i]
 				d.fail(d.unusable(syscall.EIO))
 				s.takeOffline(d)
+				awaitFills(d)
 				if err := s.recoverFailed(i); err != nil {
 					t.Error(err)
 					return

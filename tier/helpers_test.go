@@ -10,6 +10,7 @@ import (
 	"math/rand/v2"
 	"os"
 	"path/filepath"
+	"runtime"
 	"slices"
 	"sync"
 	"syscall"
@@ -293,6 +294,14 @@ func checkLedger(t tester, s *Store) {
 	}
 }
 
+// awaitFills stands for the pause before a failed directory is probed. A page that is written later is
+// in no ledger; TestLateFillHarmsNobody has that case.
+func awaitFills(d *dir) {
+	for d.ledger.state().reserved > 0 {
+		runtime.Gosched()
+	}
+}
+
 func checkDirLedger(t tester, d *dir, parts int64) {
 	t.Helper()
 	st := d.ledger.state()
@@ -310,9 +319,9 @@ func checkDirLedger(t tester, d *dir, parts int64) {
 	for _, n := range &d.leaves.blocks {
 		leaves += int64(n) * d.block
 	}
-	if sum := parts + index + leaves + st.held + baseCharge*d.block + st.reserved; sum != st.used {
-		t.Fatalf("ledger of %s has %d bytes, the sum is %d: parts %d, index %d, directories %d, held %d, reserved %d",
-			d.root, st.used, sum, parts, index, leaves, st.held, st.reserved)
+	if sum := parts + index + leaves + st.held + st.unknown + baseCharge*d.block + st.reserved; sum != st.used {
+		t.Fatalf("ledger of %s has %d bytes, the sum is %d: parts %d, index %d, directories %d, held %d, unknown %d, reserved %d",
+			d.root, st.used, sum, parts, index, leaves, st.held, st.unknown, st.reserved)
 	}
 }
 

@@ -11,6 +11,7 @@ type ledger struct {
 	used       int64 // bytes charged, reserved ones included
 	reserved   int64 // of used: not written yet
 	held       int64 // of used: files out of the cache, not yet proven free
+	unknown    int64 // of used: found in files without a page that has it
 	inodeLimit int64
 	inodes     int64
 }
@@ -52,6 +53,14 @@ func (l *ledger) add(bytes, inodes int64) {
 	l.mu.Unlock()
 }
 
+// addUnknown is add for space that belongs to no page.
+func (l *ledger) addUnknown(bytes int64) {
+	l.mu.Lock()
+	l.used += bytes
+	l.unknown += bytes
+	l.mu.Unlock()
+}
+
 // free gives back what was on the disk.
 func (l *ledger) free(bytes, inodes int64) { l.add(-bytes, -inodes) }
 
@@ -68,12 +77,12 @@ func (l *ledger) setLimit(bytes, inodes int64) {
 	l.mu.Unlock()
 }
 
-type ledgerState struct{ limit, used, reserved, held, inodes, inodeLimit int64 }
+type ledgerState struct{ limit, used, reserved, held, unknown, inodes, inodeLimit int64 }
 
 func (l *ledger) state() ledgerState {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return ledgerState{l.limit, l.used, l.reserved, l.held, l.inodes, l.inodeLimit}
+	return ledgerState{l.limit, l.used, l.reserved, l.held, l.unknown, l.inodes, l.inodeLimit}
 }
 
 // roundUp rounds n up to a multiple of unit.

@@ -268,7 +268,7 @@ func (d *volume) partCharge(p *part) int64 {
 
 // addUnknown charges space of a file that no page has, until the next start.
 func (d *volume) addUnknown(bytes int64) {
-	d.ledger.add(bytes, 0)
+	d.ledger.addUnknown(bytes)
 	d.unknown.Store(true)
 }
 
