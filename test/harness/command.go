@@ -32,6 +32,14 @@ func (c *Cluster) Tool() process.Program {
 	return process.Program{Binary: c.cfg.Binary, Env: c.cfg.Env, Masters: c.Addresses()}
 }
 
+// Use makes another build of millrace run the commands, and all processes from their next start on.
+func (c *Cluster) Use(binary string) {
+	c.cfg.Binary = binary
+	for _, p := range c.Processes() {
+		p.Use(binary)
+	}
+}
+
 // Run runs a command against the cluster.
 func (c *Cluster) Run(ctx context.Context, args ...string) (string, error) {
 	return Run(ctx, c.Tool(), args...)

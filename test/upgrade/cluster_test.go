@@ -16,6 +16,7 @@ import (
 	"millrace/block"
 	"millrace/internal/must"
 	"millrace/internal/testenv"
+	"millrace/launch/process"
 	"millrace/test/harness"
 )
 
@@ -26,7 +27,6 @@ type cluster struct {
 	t       *testing.T
 	release testenv.Release
 	secure  bool
-	binary  string // that all processes and commands run now
 	mount   *harness.Process
 	server  *testenv.S3
 	proxy   *testenv.CountingProxy // before the server
@@ -47,8 +47,7 @@ func startCluster(t *testing.T, release testenv.Release, secure bool) *cluster {
 	t.Helper()
 	testenv.Require(t, testenv.Released, testenv.Fuse)
 	c := &cluster{t: t, release: release, secure: secure, server: testenv.StartS3(t), trees: map[string]string{}}
-	var err error
-	c.binary, err = release.Binary(t.Context())
+	binary, err := release.Binary(t.Context())
 	must.OK(t, err)
 	c.proxy = testenv.Proxy(t, c.server.Endpoint)
 	c.proxy.Inject(func(r *http.Request, op string) testenv.Fault {
@@ -56,7 +55,7 @@ func startCluster(t *testing.T, release testenv.Release, secure bool) *cluster {
 		return fault.(testenv.Fault) //nolint:forcetypeassert // nothing else is stored
 	})
 	cfg := harness.Config{
-		Binary: c.binary, Dir: t.TempDir(), Masters: 3, Workers: 3, Cache: "256MiB", Hosts: true, Secure: secure, LocalRoots: []string{os.TempDir()},
+		Binary: binary, Dir: t.TempDir(), Masters: 3, Workers: 3, Cache: "256MiB", Hosts: true, Secure: secure, LocalRoots: []string{os.TempDir()},
 		// A hedged read may have a second worker fetch what is cached.
 		Env: append(c.server.Env(), "MILLRACE_CLIENT_RETRY_FOR="+waitTimeout.String(), "MILLRACE_CLIENT_HEDGE_SHARE=0"),
 	}
@@ -84,10 +83,8 @@ func startCluster(t *testing.T, release testenv.Release, secure bool) *cluster {
 func (c *cluster) withCertificates(cfg harness.Config) *harness.Cluster {
 	c.t.Helper()
 	certs := func(args ...string) {
-		out, err := exec.CommandContext(bounded(c.t), c.binary, append([]string{"certs", "--ca", cfg.CA}, args...)...).CombinedOutput()
-		if err != nil {
-			c.t.Fatalf("certs %s: %v\n%s", args, err, out)
-		}
+		_, err := harness.Run(bounded(c.t), process.Program{Binary: cfg.Binary}, append([]string{"certs", "--ca", cfg.CA}, args...)...)
+		must.OK(c.t, err)
 	}
 	cfg.CA = filepath.Join(c.t.TempDir(), "ca")
 	certs("init")
@@ -104,7 +101,7 @@ func (c *cluster) withCertificates(cfg harness.Config) *harness.Cluster {
 
 func (c *cluster) run(args ...string) string {
 	c.t.Helper()
-	out, err := c.RunBy(bounded(c.t), c.binary, args...)
+	out, err := c.Run(bounded(c.t), args...)
 	must.OK(c.t, err)
 	return strings.TrimSpace(out)
 }

@@ -8,11 +8,11 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"millrace/internal/must"
 	"millrace/internal/testenv"
 	"millrace/internal/testmode"
+	"millrace/launch/process"
 	"millrace/test/harness"
 )
 
@@ -48,6 +48,8 @@ func TestKillAndUpgrade(t *testing.T) {
 
 			c.upgrade()
 			c.compareOnEachMaster()
+			c.wantCached("/data") // before anything reads them
+			c.wantCached("/local")
 			c.compareTrees()
 			for _, check := range checks {
 				check()
@@ -57,8 +59,9 @@ func TestKillAndUpgrade(t *testing.T) {
 			c.compareTrees()
 			c.run("fsck") // which also compares the masters
 			for _, p := range c.Masters() {
-				if found, _ := p.Metric(bounded(t), "millrace_master_damage_timestamp_seconds"); found != 0 {
-					t.Errorf("%s has found damage, or differed from the others", p.Name)
+				found, err := p.Metric(bounded(t), "millrace_master_damage_timestamp_seconds")
+				if found != 0 || err != nil && !errors.Is(err, process.ErrNoMetric) {
+					t.Errorf("%s has found damage, or differed from the others: %v, %v", p.Name, found, err)
 				}
 			}
 			c.restore(backup)
@@ -94,13 +97,12 @@ func (c *cluster) killAll() {
 // upgrade starts this build, and kills it at each stage of its start before it lets it run.
 func (c *cluster) upgrade() {
 	c.t.Helper()
-	c.binary = os.Getenv(binaryEnv)
-	for _, p := range c.Processes() {
-		p.Use(c.binary)
-	}
-	random, first := testmode.Rand(c.t), c.Masters()[0]
+	c.Use(os.Getenv(binaryEnv))
+	first := c.Masters()[0]
 	stages := []func(){
-		func() { time.Sleep(time.Duration(random.Int64N(int64(200 * time.Millisecond)))) }, // while the files are opened
+		func() {
+			must.Eventually(c.t, "a master has opened its state", func() bool { return hasOpenedState(first) })
+		},
 		func() {
 			must.OK(c.t, first.Until(bounded(c.t), func() error { _, err := first.Get(c.t.Context(), "/healthz"); return err }))
 		},
@@ -120,6 +122,11 @@ func (c *cluster) upgrade() {
 	must.OK(c.t, c.mount.Launch(bounded(c.t)))
 }
 
+func hasOpenedState(master *harness.Process) bool {
+	maps, _ := os.ReadFile(fmt.Sprintf("/proc/%d/maps", master.PID()))
+	return strings.Contains(string(maps), "/state.db")
+}
+
 func (c *cluster) startAll() {
 	c.t.Helper()
 	for _, p := range slices.Concat(c.Masters(), c.Workers()) {
@@ -137,7 +144,7 @@ func (c *cluster) compareOnEachMaster() {
 	c.t.Helper()
 	for _, p := range slices.Backward(c.Masters()) {
 		must.OK(c.t, harness.Until(bounded(c.t), func() error {
-			_, err := c.RunBy(bounded(c.t), c.binary, "masters", "transfer", p.Name)
+			_, err := c.Run(bounded(c.t), "masters", "transfer", p.Name)
 			if !p.Leads(c.t.Context()) {
 				return errors.Join(fmt.Errorf("%s does not lead", p.Name), err)
 			}

@@ -8,7 +8,6 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"time"
 
@@ -103,11 +102,9 @@ func cachedFiles(c *cluster) func() {
 	c.keepTree("/local", "")
 	fetched := c.requests(testenv.OpGet, b)
 	return func() {
-		c.wantCached("/data")
 		if again := c.requests(testenv.OpGet, b) - fetched; again != 0 {
 			c.t.Errorf("%d requests have fetched what was cached", again)
 		}
-		c.await([]string{"du", "--cached", "/local"}, "100")
 	}
 }
 
@@ -133,12 +130,10 @@ func grantsAndTokens(c *cluster) func() {
 	must.OK(c.t, err)
 	c.keepListing("tokens ls")
 	return func() {
-		tool := c.Tool()
-		tool.Binary, tool.Env = c.binary, append(slices.Clone(tool.Env), "MILLRACE_SECURITY_DIR="+reader)
-		if got, err := harness.Run(bounded(c.t), tool, "cat", "/data/d/50% of ü"); got != "d/50% of ü" {
+		if got, err := c.RunAs(bounded(c.t), reader, "cat", "/data/d/50% of ü"); got != "d/50% of ü" {
 			c.t.Errorf("the token reads %q: %v", got, err)
 		}
-		if _, err := harness.Run(bounded(c.t), tool, "cat", "/data/small"); err == nil || !strings.Contains(err.Error(), "may not") {
+		if _, err := c.RunAs(bounded(c.t), reader, "cat", "/data/small"); err == nil || !strings.Contains(err.Error(), "may not") {
 			c.t.Errorf("the token reads beyond its grant: %v", err)
 		}
 	}
@@ -153,9 +148,9 @@ func loadLists(c *cluster) func() {
 	b, list := c.bucket("listed", keys), filepath.Join(c.t.TempDir(), "list")
 	must.OK(c.t, os.WriteFile(list, []byte("/listed/late\n/listed/"+strings.Join(keys, "\n/listed/")), 0o600))
 	id := c.run("load", "--detach", "--from", list)
-	c.await([]string{"jobs", "show", id}, "failed")
+	must.Eventually(c.t, "the job has failed", func() bool { return c.runJob("jobs", "show", id).State == "failed" })
 	c.await([]string{"jobs", "failures", id}, "/listed/late")
-	c.run("load", "--detach", "--every", "@yearly", "--include", "1*", "/listed")
+	c.run("jobs", "watch", c.run("load", "--detach", "--every", "@yearly", "--include", "1*", "/listed"))
 	return func() {
 		c.await([]string{"jobs", "failures", id}, "/listed/late")
 		b.Put(c.t, "late", []byte("late"))
@@ -171,7 +166,7 @@ func interruptedMove(c *cluster) func() {
 	b := c.bucket("moves", []string{"from/a", "from/d/b"}, "write=through")
 	want := c.sh("/moves/from", checksums)
 	c.inject(testenv.OpDelete, b, testenv.Fault{Status: http.StatusForbidden, Code: "AccessDenied"})
-	if _, err := c.RunBy(bounded(c.t), c.binary, "mv", "/moves/from", "/moves/to"); err == nil {
+	if _, err := c.Run(bounded(c.t), "mv", "/moves/from", "/moves/to"); err == nil {
 		c.t.Fatal("the move was not interrupted")
 	}
 	return func() {
@@ -199,9 +194,9 @@ func nativeFiles(c *cluster) func() {
 	xattrs := map[string]string{"user.note": "text"}
 	if c.release.AtLeast(testenv.FourthRelease) {
 		c.keepTree("/scratch/shared", `cp ../work/d/large copy; cp copy punched; fallocate -p -o 4096 -l 64K punched; fallocate -l 1M reserved`)
-		// user::rw-,user:1:r--,group::---,mask::r--,other::---
-		xattrs["system.posix_acl_access"] = "\x02\x00\x00\x00" + "\x01\x00\x06\x00\xff\xff\xff\xff" + "\x02\x00\x04\x00\x01\x00\x00\x00" +
-			"\x04\x00\x00\x00\xff\xff\xff\xff" + "\x10\x00\x04\x00\xff\xff\xff\xff" + "\x20\x00\x00\x00\xff\xff\xff\xff"
+		acl, err := client.ParseACL("user::rw-,user:1:r--,group::---,mask::r--,other::---")
+		must.OK(c.t, err)
+		xattrs["system.posix_acl_access"] = string(acl)
 	}
 	c.sh("/scratch", "touch marked")
 	for name, value := range xattrs {
@@ -298,7 +293,7 @@ func pendingUploads(c *cluster) func() {
 	c.sh("/back", "echo ours > contested; mkdir done; echo uploaded > done/file")
 	b.Put(c.t, "contested", []byte("theirs"))
 	c.inject(testenv.OpPut, b, testenv.Fault{})
-	_, _ = c.RunBy(bounded(c.t), c.binary, "flush", "/back") // it reports the conflict
+	_, _ = c.Run(bounded(c.t), "flush", "/back") // it reports the conflict
 	c.await([]string{"pending", "/back"}, "conflict")
 	c.keepTree("/back/done", "")
 
