@@ -1106,19 +1106,19 @@ var File_access_proto protoreflect.FileDescriptor
 
 const file_access_proto_rawDesc = "" +
 	"\n" +
-	"\faccess.proto\x12\vmillrace.v1\"1\n" +
+	"\faccess.proto\x12\vmillrace.v2\"1\n" +
 	"\x05Grant\x12\x14\n" +
 	"\x05level\x18\x01 \x01(\rR\x05level\x12\x12\n" +
 	"\x04path\x18\x02 \x01(\fR\x04path\"b\n" +
 	"\x06Rights\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12*\n" +
-	"\x06grants\x18\x02 \x03(\v2\x12.millrace.v1.GrantR\x06grants\x12\x18\n" +
+	"\x06grants\x18\x02 \x03(\v2\x12.millrace.v2.GrantR\x06grants\x12\x18\n" +
 	"\aaccount\x18\x03 \x01(\tR\aaccount\"\x10\n" +
 	"\x0eGetPassRequest\"~\n" +
 	"\fGetPassReply\x12\x12\n" +
 	"\x04pass\x18\x01 \x01(\fR\x04pass\x12\x19\n" +
 	"\bvalid_ms\x18\x02 \x01(\x03R\avalidMs\x12+\n" +
-	"\x06rights\x18\x03 \x01(\v2\x13.millrace.v1.RightsR\x06rights\x12\x12\n" +
+	"\x06rights\x18\x03 \x01(\v2\x13.millrace.v2.RightsR\x06rights\x12\x12\n" +
 	"\x04role\x18\x04 \x01(\tR\x04role\"%\n" +
 	"\x0fRightsOfRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\"\\\n" +
@@ -1129,24 +1129,24 @@ const file_access_proto_rawDesc = "" +
 	"\x06region\x18\x03 \x01(\tR\x06region\"P\n" +
 	"\x0fSigningKeyReply\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\fR\x03key\x12+\n" +
-	"\x06rights\x18\x02 \x01(\v2\x13.millrace.v1.RightsR\x06rights\"i\n" +
+	"\x06rights\x18\x02 \x01(\v2\x13.millrace.v2.RightsR\x06rights\"i\n" +
 	"\x16VerifySignatureRequest\x12\x1d\n" +
 	"\n" +
 	"access_key\x18\x01 \x01(\tR\taccessKey\x12\x12\n" +
 	"\x04text\x18\x02 \x01(\fR\x04text\x12\x1c\n" +
 	"\tsignature\x18\x03 \x01(\fR\tsignature\"C\n" +
 	"\x14VerifySignatureReply\x12+\n" +
-	"\x06rights\x18\x01 \x01(\v2\x13.millrace.v1.RightsR\x06rights\"(\n" +
+	"\x06rights\x18\x01 \x01(\v2\x13.millrace.v2.RightsR\x06rights\"(\n" +
 	"\x12VerifyTokenRequest\x12\x12\n" +
 	"\x04hash\x18\x01 \x01(\tR\x04hash\"x\n" +
 	"\x0fSetGrantRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12(\n" +
-	"\x05grant\x18\x02 \x01(\v2\x12.millrace.v1.GrantR\x05grant\x12'\n" +
+	"\x05grant\x18\x02 \x01(\v2\x12.millrace.v2.GrantR\x05grant\x12'\n" +
 	"\x0fidempotency_key\x18\x03 \x01(\tR\x0eidempotencyKey\"\x0f\n" +
 	"\rSetGrantReply\"\x13\n" +
 	"\x11ListGrantsRequest\"<\n" +
 	"\x0fListGrantsReply\x12)\n" +
-	"\x05names\x18\x01 \x03(\v2\x13.millrace.v1.RightsR\x05names\"r\n" +
+	"\x05names\x18\x01 \x03(\v2\x13.millrace.v2.RightsR\x05names\"r\n" +
 	"\x12CreateTokenRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04hash\x18\x02 \x01(\tR\x04hash\x12\x1b\n" +
@@ -1166,7 +1166,7 @@ const file_access_proto_rawDesc = "" +
 	"\x10RevokeTokenReply\"\x13\n" +
 	"\x11ListTokensRequest\"=\n" +
 	"\x0fListTokensReply\x12*\n" +
-	"\x06tokens\x18\x01 \x03(\v2\x12.millrace.v1.TokenR\x06tokens\"q\n" +
+	"\x06tokens\x18\x01 \x03(\v2\x12.millrace.v2.TokenR\x06tokens\"q\n" +
 	"\x0eMemberSecurity\x12\x12\n" +
 	"\x04mode\x18\x01 \x01(\tR\x04mode\x12\x1d\n" +
 	"\n" +
@@ -1174,19 +1174,19 @@ const file_access_proto_rawDesc = "" +
 	"\x05plain\x18\x03 \x03(\tR\x05plain\x12\x16\n" +
 	"\x06member\x18\x04 \x01(\tR\x06member2\xee\x05\n" +
 	"\rAccessService\x12A\n" +
-	"\aGetPass\x12\x1b.millrace.v1.GetPassRequest\x1a\x19.millrace.v1.GetPassReply\x12=\n" +
-	"\bRightsOf\x12\x1c.millrace.v1.RightsOfRequest\x1a\x13.millrace.v1.Rights\x12J\n" +
+	"\aGetPass\x12\x1b.millrace.v2.GetPassRequest\x1a\x19.millrace.v2.GetPassReply\x12=\n" +
+	"\bRightsOf\x12\x1c.millrace.v2.RightsOfRequest\x1a\x13.millrace.v2.Rights\x12J\n" +
 	"\n" +
-	"SigningKey\x12\x1e.millrace.v1.SigningKeyRequest\x1a\x1c.millrace.v1.SigningKeyReply\x12Y\n" +
-	"\x0fVerifySignature\x12#.millrace.v1.VerifySignatureRequest\x1a!.millrace.v1.VerifySignatureReply\x12C\n" +
-	"\vVerifyToken\x12\x1f.millrace.v1.VerifyTokenRequest\x1a\x13.millrace.v1.Rights\x12D\n" +
-	"\bSetGrant\x12\x1c.millrace.v1.SetGrantRequest\x1a\x1a.millrace.v1.SetGrantReply\x12J\n" +
+	"SigningKey\x12\x1e.millrace.v2.SigningKeyRequest\x1a\x1c.millrace.v2.SigningKeyReply\x12Y\n" +
+	"\x0fVerifySignature\x12#.millrace.v2.VerifySignatureRequest\x1a!.millrace.v2.VerifySignatureReply\x12C\n" +
+	"\vVerifyToken\x12\x1f.millrace.v2.VerifyTokenRequest\x1a\x13.millrace.v2.Rights\x12D\n" +
+	"\bSetGrant\x12\x1c.millrace.v2.SetGrantRequest\x1a\x1a.millrace.v2.SetGrantReply\x12J\n" +
 	"\n" +
-	"ListGrants\x12\x1e.millrace.v1.ListGrantsRequest\x1a\x1c.millrace.v1.ListGrantsReply\x12B\n" +
-	"\vCreateToken\x12\x1f.millrace.v1.CreateTokenRequest\x1a\x12.millrace.v1.Token\x12M\n" +
-	"\vRevokeToken\x12\x1f.millrace.v1.RevokeTokenRequest\x1a\x1d.millrace.v1.RevokeTokenReply\x12J\n" +
+	"ListGrants\x12\x1e.millrace.v2.ListGrantsRequest\x1a\x1c.millrace.v2.ListGrantsReply\x12B\n" +
+	"\vCreateToken\x12\x1f.millrace.v2.CreateTokenRequest\x1a\x12.millrace.v2.Token\x12M\n" +
+	"\vRevokeToken\x12\x1f.millrace.v2.RevokeTokenRequest\x1a\x1d.millrace.v2.RevokeTokenReply\x12J\n" +
 	"\n" +
-	"ListTokens\x12\x1e.millrace.v1.ListTokensRequest\x1a\x1c.millrace.v1.ListTokensReplyB\x0eZ\fmillrace/apib\x06proto3"
+	"ListTokens\x12\x1e.millrace.v2.ListTokensRequest\x1a\x1c.millrace.v2.ListTokensReplyB\x0eZ\fmillrace/apib\x06proto3"
 
 var (
 	file_access_proto_rawDescOnce sync.Once
@@ -1202,56 +1202,56 @@ func file_access_proto_rawDescGZIP() []byte {
 
 var file_access_proto_msgTypes = make([]protoimpl.MessageInfo, 21)
 var file_access_proto_goTypes = []any{
-	(*Grant)(nil),                  // 0: millrace.v1.Grant
-	(*Rights)(nil),                 // 1: millrace.v1.Rights
-	(*GetPassRequest)(nil),         // 2: millrace.v1.GetPassRequest
-	(*GetPassReply)(nil),           // 3: millrace.v1.GetPassReply
-	(*RightsOfRequest)(nil),        // 4: millrace.v1.RightsOfRequest
-	(*SigningKeyRequest)(nil),      // 5: millrace.v1.SigningKeyRequest
-	(*SigningKeyReply)(nil),        // 6: millrace.v1.SigningKeyReply
-	(*VerifySignatureRequest)(nil), // 7: millrace.v1.VerifySignatureRequest
-	(*VerifySignatureReply)(nil),   // 8: millrace.v1.VerifySignatureReply
-	(*VerifyTokenRequest)(nil),     // 9: millrace.v1.VerifyTokenRequest
-	(*SetGrantRequest)(nil),        // 10: millrace.v1.SetGrantRequest
-	(*SetGrantReply)(nil),          // 11: millrace.v1.SetGrantReply
-	(*ListGrantsRequest)(nil),      // 12: millrace.v1.ListGrantsRequest
-	(*ListGrantsReply)(nil),        // 13: millrace.v1.ListGrantsReply
-	(*CreateTokenRequest)(nil),     // 14: millrace.v1.CreateTokenRequest
-	(*Token)(nil),                  // 15: millrace.v1.Token
-	(*RevokeTokenRequest)(nil),     // 16: millrace.v1.RevokeTokenRequest
-	(*RevokeTokenReply)(nil),       // 17: millrace.v1.RevokeTokenReply
-	(*ListTokensRequest)(nil),      // 18: millrace.v1.ListTokensRequest
-	(*ListTokensReply)(nil),        // 19: millrace.v1.ListTokensReply
-	(*MemberSecurity)(nil),         // 20: millrace.v1.MemberSecurity
+	(*Grant)(nil),                  // 0: millrace.v2.Grant
+	(*Rights)(nil),                 // 1: millrace.v2.Rights
+	(*GetPassRequest)(nil),         // 2: millrace.v2.GetPassRequest
+	(*GetPassReply)(nil),           // 3: millrace.v2.GetPassReply
+	(*RightsOfRequest)(nil),        // 4: millrace.v2.RightsOfRequest
+	(*SigningKeyRequest)(nil),      // 5: millrace.v2.SigningKeyRequest
+	(*SigningKeyReply)(nil),        // 6: millrace.v2.SigningKeyReply
+	(*VerifySignatureRequest)(nil), // 7: millrace.v2.VerifySignatureRequest
+	(*VerifySignatureReply)(nil),   // 8: millrace.v2.VerifySignatureReply
+	(*VerifyTokenRequest)(nil),     // 9: millrace.v2.VerifyTokenRequest
+	(*SetGrantRequest)(nil),        // 10: millrace.v2.SetGrantRequest
+	(*SetGrantReply)(nil),          // 11: millrace.v2.SetGrantReply
+	(*ListGrantsRequest)(nil),      // 12: millrace.v2.ListGrantsRequest
+	(*ListGrantsReply)(nil),        // 13: millrace.v2.ListGrantsReply
+	(*CreateTokenRequest)(nil),     // 14: millrace.v2.CreateTokenRequest
+	(*Token)(nil),                  // 15: millrace.v2.Token
+	(*RevokeTokenRequest)(nil),     // 16: millrace.v2.RevokeTokenRequest
+	(*RevokeTokenReply)(nil),       // 17: millrace.v2.RevokeTokenReply
+	(*ListTokensRequest)(nil),      // 18: millrace.v2.ListTokensRequest
+	(*ListTokensReply)(nil),        // 19: millrace.v2.ListTokensReply
+	(*MemberSecurity)(nil),         // 20: millrace.v2.MemberSecurity
 }
 var file_access_proto_depIdxs = []int32{
-	0,  // 0: millrace.v1.Rights.grants:type_name -> millrace.v1.Grant
-	1,  // 1: millrace.v1.GetPassReply.rights:type_name -> millrace.v1.Rights
-	1,  // 2: millrace.v1.SigningKeyReply.rights:type_name -> millrace.v1.Rights
-	1,  // 3: millrace.v1.VerifySignatureReply.rights:type_name -> millrace.v1.Rights
-	0,  // 4: millrace.v1.SetGrantRequest.grant:type_name -> millrace.v1.Grant
-	1,  // 5: millrace.v1.ListGrantsReply.names:type_name -> millrace.v1.Rights
-	15, // 6: millrace.v1.ListTokensReply.tokens:type_name -> millrace.v1.Token
-	2,  // 7: millrace.v1.AccessService.GetPass:input_type -> millrace.v1.GetPassRequest
-	4,  // 8: millrace.v1.AccessService.RightsOf:input_type -> millrace.v1.RightsOfRequest
-	5,  // 9: millrace.v1.AccessService.SigningKey:input_type -> millrace.v1.SigningKeyRequest
-	7,  // 10: millrace.v1.AccessService.VerifySignature:input_type -> millrace.v1.VerifySignatureRequest
-	9,  // 11: millrace.v1.AccessService.VerifyToken:input_type -> millrace.v1.VerifyTokenRequest
-	10, // 12: millrace.v1.AccessService.SetGrant:input_type -> millrace.v1.SetGrantRequest
-	12, // 13: millrace.v1.AccessService.ListGrants:input_type -> millrace.v1.ListGrantsRequest
-	14, // 14: millrace.v1.AccessService.CreateToken:input_type -> millrace.v1.CreateTokenRequest
-	16, // 15: millrace.v1.AccessService.RevokeToken:input_type -> millrace.v1.RevokeTokenRequest
-	18, // 16: millrace.v1.AccessService.ListTokens:input_type -> millrace.v1.ListTokensRequest
-	3,  // 17: millrace.v1.AccessService.GetPass:output_type -> millrace.v1.GetPassReply
-	1,  // 18: millrace.v1.AccessService.RightsOf:output_type -> millrace.v1.Rights
-	6,  // 19: millrace.v1.AccessService.SigningKey:output_type -> millrace.v1.SigningKeyReply
-	8,  // 20: millrace.v1.AccessService.VerifySignature:output_type -> millrace.v1.VerifySignatureReply
-	1,  // 21: millrace.v1.AccessService.VerifyToken:output_type -> millrace.v1.Rights
-	11, // 22: millrace.v1.AccessService.SetGrant:output_type -> millrace.v1.SetGrantReply
-	13, // 23: millrace.v1.AccessService.ListGrants:output_type -> millrace.v1.ListGrantsReply
-	15, // 24: millrace.v1.AccessService.CreateToken:output_type -> millrace.v1.Token
-	17, // 25: millrace.v1.AccessService.RevokeToken:output_type -> millrace.v1.RevokeTokenReply
-	19, // 26: millrace.v1.AccessService.ListTokens:output_type -> millrace.v1.ListTokensReply
+	0,  // 0: millrace.v2.Rights.grants:type_name -> millrace.v2.Grant
+	1,  // 1: millrace.v2.GetPassReply.rights:type_name -> millrace.v2.Rights
+	1,  // 2: millrace.v2.SigningKeyReply.rights:type_name -> millrace.v2.Rights
+	1,  // 3: millrace.v2.VerifySignatureReply.rights:type_name -> millrace.v2.Rights
+	0,  // 4: millrace.v2.SetGrantRequest.grant:type_name -> millrace.v2.Grant
+	1,  // 5: millrace.v2.ListGrantsReply.names:type_name -> millrace.v2.Rights
+	15, // 6: millrace.v2.ListTokensReply.tokens:type_name -> millrace.v2.Token
+	2,  // 7: millrace.v2.AccessService.GetPass:input_type -> millrace.v2.GetPassRequest
+	4,  // 8: millrace.v2.AccessService.RightsOf:input_type -> millrace.v2.RightsOfRequest
+	5,  // 9: millrace.v2.AccessService.SigningKey:input_type -> millrace.v2.SigningKeyRequest
+	7,  // 10: millrace.v2.AccessService.VerifySignature:input_type -> millrace.v2.VerifySignatureRequest
+	9,  // 11: millrace.v2.AccessService.VerifyToken:input_type -> millrace.v2.VerifyTokenRequest
+	10, // 12: millrace.v2.AccessService.SetGrant:input_type -> millrace.v2.SetGrantRequest
+	12, // 13: millrace.v2.AccessService.ListGrants:input_type -> millrace.v2.ListGrantsRequest
+	14, // 14: millrace.v2.AccessService.CreateToken:input_type -> millrace.v2.CreateTokenRequest
+	16, // 15: millrace.v2.AccessService.RevokeToken:input_type -> millrace.v2.RevokeTokenRequest
+	18, // 16: millrace.v2.AccessService.ListTokens:input_type -> millrace.v2.ListTokensRequest
+	3,  // 17: millrace.v2.AccessService.GetPass:output_type -> millrace.v2.GetPassReply
+	1,  // 18: millrace.v2.AccessService.RightsOf:output_type -> millrace.v2.Rights
+	6,  // 19: millrace.v2.AccessService.SigningKey:output_type -> millrace.v2.SigningKeyReply
+	8,  // 20: millrace.v2.AccessService.VerifySignature:output_type -> millrace.v2.VerifySignatureReply
+	1,  // 21: millrace.v2.AccessService.VerifyToken:output_type -> millrace.v2.Rights
+	11, // 22: millrace.v2.AccessService.SetGrant:output_type -> millrace.v2.SetGrantReply
+	13, // 23: millrace.v2.AccessService.ListGrants:output_type -> millrace.v2.ListGrantsReply
+	15, // 24: millrace.v2.AccessService.CreateToken:output_type -> millrace.v2.Token
+	17, // 25: millrace.v2.AccessService.RevokeToken:output_type -> millrace.v2.RevokeTokenReply
+	19, // 26: millrace.v2.AccessService.ListTokens:output_type -> millrace.v2.ListTokensReply
 	17, // [17:27] is the sub-list for method output_type
 	7,  // [7:17] is the sub-list for method input_type
 	7,  // [7:7] is the sub-list for extension type_name

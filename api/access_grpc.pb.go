@@ -19,16 +19,16 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	AccessService_GetPass_FullMethodName         = "/millrace.v1.AccessService/GetPass"
-	AccessService_RightsOf_FullMethodName        = "/millrace.v1.AccessService/RightsOf"
-	AccessService_SigningKey_FullMethodName      = "/millrace.v1.AccessService/SigningKey"
-	AccessService_VerifySignature_FullMethodName = "/millrace.v1.AccessService/VerifySignature"
-	AccessService_VerifyToken_FullMethodName     = "/millrace.v1.AccessService/VerifyToken"
-	AccessService_SetGrant_FullMethodName        = "/millrace.v1.AccessService/SetGrant"
-	AccessService_ListGrants_FullMethodName      = "/millrace.v1.AccessService/ListGrants"
-	AccessService_CreateToken_FullMethodName     = "/millrace.v1.AccessService/CreateToken"
-	AccessService_RevokeToken_FullMethodName     = "/millrace.v1.AccessService/RevokeToken"
-	AccessService_ListTokens_FullMethodName      = "/millrace.v1.AccessService/ListTokens"
+	AccessService_GetPass_FullMethodName         = "/millrace.v2.AccessService/GetPass"
+	AccessService_RightsOf_FullMethodName        = "/millrace.v2.AccessService/RightsOf"
+	AccessService_SigningKey_FullMethodName      = "/millrace.v2.AccessService/SigningKey"
+	AccessService_VerifySignature_FullMethodName = "/millrace.v2.AccessService/VerifySignature"
+	AccessService_VerifyToken_FullMethodName     = "/millrace.v2.AccessService/VerifyToken"
+	AccessService_SetGrant_FullMethodName        = "/millrace.v2.AccessService/SetGrant"
+	AccessService_ListGrants_FullMethodName      = "/millrace.v2.AccessService/ListGrants"
+	AccessService_CreateToken_FullMethodName     = "/millrace.v2.AccessService/CreateToken"
+	AccessService_RevokeToken_FullMethodName     = "/millrace.v2.AccessService/RevokeToken"
+	AccessService_ListTokens_FullMethodName      = "/millrace.v2.AccessService/ListTokens"
 )
 
 // AccessServiceClient is the client API for AccessService service.
@@ -436,7 +436,7 @@ func _AccessService_ListTokens_Handler(srv interface{}, ctx context.Context, dec
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
 var AccessService_ServiceDesc = grpc.ServiceDesc{
-	ServiceName: "millrace.v1.AccessService",
+	ServiceName: "millrace.v2.AccessService",
 	HandlerType: (*AccessServiceServer)(nil),
 	Methods: []grpc.MethodDesc{
 		{

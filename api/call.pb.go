@@ -199,13 +199,13 @@ var File_call_proto protoreflect.FileDescriptor
 const file_call_proto_rawDesc = "" +
 	"\n" +
 	"\n" +
-	"call.proto\x12\vmillrace.v1\"\x91\x01\n" +
+	"call.proto\x12\vmillrace.v2\"\x91\x01\n" +
 	"\vCallRequest\x12\x16\n" +
 	"\x06method\x18\x01 \x01(\tR\x06method\x12\x18\n" +
 	"\arequest\x18\x02 \x01(\fR\arequest\x12\x1d\n" +
 	"\n" +
 	"timeout_ns\x18\x03 \x01(\x03R\ttimeoutNs\x121\n" +
-	"\aheaders\x18\x04 \x03(\v2\x17.millrace.v1.CallHeaderR\aheaders\"4\n" +
+	"\aheaders\x18\x04 \x03(\v2\x17.millrace.v2.CallHeaderR\aheaders\"4\n" +
 	"\n" +
 	"CallHeader\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
@@ -214,7 +214,7 @@ const file_call_proto_rawDesc = "" +
 	"\x05reply\x18\x01 \x01(\fR\x05reply\x12\x16\n" +
 	"\x06status\x18\x02 \x01(\fR\x06status2L\n" +
 	"\vCallService\x12=\n" +
-	"\x05Calls\x12\x18.millrace.v1.CallRequest\x1a\x16.millrace.v1.CallReply(\x010\x01B\x0eZ\fmillrace/apib\x06proto3"
+	"\x05Calls\x12\x18.millrace.v2.CallRequest\x1a\x16.millrace.v2.CallReply(\x010\x01B\x0eZ\fmillrace/apib\x06proto3"
 
 var (
 	file_call_proto_rawDescOnce sync.Once
@@ -230,14 +230,14 @@ func file_call_proto_rawDescGZIP() []byte {
 
 var file_call_proto_msgTypes = make([]protoimpl.MessageInfo, 3)
 var file_call_proto_goTypes = []any{
-	(*CallRequest)(nil), // 0: millrace.v1.CallRequest
-	(*CallHeader)(nil),  // 1: millrace.v1.CallHeader
-	(*CallReply)(nil),   // 2: millrace.v1.CallReply
+	(*CallRequest)(nil), // 0: millrace.v2.CallRequest
+	(*CallHeader)(nil),  // 1: millrace.v2.CallHeader
+	(*CallReply)(nil),   // 2: millrace.v2.CallReply
 }
 var file_call_proto_depIdxs = []int32{
-	1, // 0: millrace.v1.CallRequest.headers:type_name -> millrace.v1.CallHeader
-	0, // 1: millrace.v1.CallService.Calls:input_type -> millrace.v1.CallRequest
-	2, // 2: millrace.v1.CallService.Calls:output_type -> millrace.v1.CallReply
+	1, // 0: millrace.v2.CallRequest.headers:type_name -> millrace.v2.CallHeader
+	0, // 1: millrace.v2.CallService.Calls:input_type -> millrace.v2.CallRequest
+	2, // 2: millrace.v2.CallService.Calls:output_type -> millrace.v2.CallReply
 	2, // [2:3] is the sub-list for method output_type
 	1, // [1:2] is the sub-list for method input_type
 	1, // [1:1] is the sub-list for extension type_name

@@ -19,7 +19,7 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	CallService_Calls_FullMethodName = "/millrace.v1.CallService/Calls"
+	CallService_Calls_FullMethodName = "/millrace.v2.CallService/Calls"
 )
 
 // CallServiceClient is the client API for CallService service.
@@ -110,7 +110,7 @@ type CallService_CallsServer = grpc.BidiStreamingServer[CallRequest, CallReply]
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
 var CallService_ServiceDesc = grpc.ServiceDesc{
-	ServiceName: "millrace.v1.CallService",
+	ServiceName: "millrace.v2.CallService",
 	HandlerType: (*CallServiceServer)(nil),
 	Methods:     []grpc.MethodDesc{},
 	Streams: []grpc.StreamDesc{

@@ -75,7 +75,7 @@ func (FileType) EnumDescriptor() ([]byte, []int) {
 type Entry struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Path    []byte                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"` // absolute, clean
-	Type    FileType               `protobuf:"varint,2,opt,name=type,proto3,enum=millrace.v1.FileType" json:"type,omitempty"`
+	Type    FileType               `protobuf:"varint,2,opt,name=type,proto3,enum=millrace.v2.FileType" json:"type,omitempty"`
 	Size    int64                  `protobuf:"varint,3,opt,name=size,proto3" json:"size,omitempty"`
 	MtimeMs int64                  `protobuf:"varint,4,opt,name=mtime_ms,json=mtimeMs,proto3" json:"mtime_ms,omitempty"` // 0: unknown
 	// The rest is of files only.
@@ -848,7 +848,6 @@ func (x *WorkerAddresses) GetFailureDomain() string {
 type Build struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Version       string                 `protobuf:"bytes,1,opt,name=version,proto3" json:"version,omitempty"`
-	Features      []string               `protobuf:"bytes,2,rep,name=features,proto3" json:"features,omitempty"` // by name, see internal/feature
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -890,13 +889,6 @@ func (x *Build) GetVersion() string {
 	return ""
 }
 
-func (x *Build) GetFeatures() []string {
-	if x != nil {
-		return x.Features
-	}
-	return nil
-}
-
 // WorkerInfo is what the masters know of a worker.
 type WorkerInfo struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -904,7 +896,7 @@ type WorkerInfo struct {
 	Addresses     *WorkerAddresses       `protobuf:"bytes,2,opt,name=addresses,proto3" json:"addresses,omitempty"`
 	State         string                 `protobuf:"bytes,3,opt,name=state,proto3" json:"state,omitempty"` // "live", "suspect", "lost", "draining"
 	Tiers         []*Tier                `protobuf:"bytes,4,rep,name=tiers,proto3" json:"tiers,omitempty"`
-	Version       string                 `protobuf:"bytes,5,opt,name=version,proto3" json:"version,omitempty"`     // of its program; empty: it does not say, as older ones
+	Version       string                 `protobuf:"bytes,5,opt,name=version,proto3" json:"version,omitempty"`     // of its program
 	Writes        *WorkerWrites          `protobuf:"bytes,6,opt,name=writes,proto3" json:"writes,omitempty"`       // by its last heartbeat
 	Duplicate     string                 `protobuf:"bytes,7,opt,name=duplicate,proto3" json:"duplicate,omitempty"` // the gRPC address of a second process with its ID, which is refused
 	unknownFields protoimpl.UnknownFields
@@ -1005,12 +997,12 @@ type Counters struct {
 	OpensCopy        int64                  `protobuf:"varint,10,opt,name=opens_copy,json=opensCopy,proto3" json:"opens_copy,omitempty"`
 	RecoveryFiles    int64                  `protobuf:"varint,11,opt,name=recovery_files,json=recoveryFiles,proto3" json:"recovery_files,omitempty"` // in recovery directories now
 	// What of ufs_bytes_read was fetched for readers, read-ahead included, and not for load
-	// jobs or repairs. Absent: an older process.
-	UfsBytesForReads *int64 `protobuf:"varint,12,opt,name=ufs_bytes_for_reads,json=ufsBytesForReads,proto3,oneof" json:"ufs_bytes_for_reads,omitempty"`
-	PassthroughBytes int64  `protobuf:"varint,13,opt,name=passthrough_bytes,json=passthroughBytes,proto3" json:"passthrough_bytes,omitempty"` // in a master's sum: the passed_bytes of its clients
-	BytesWritten     int64  `protobuf:"varint,14,opt,name=bytes_written,json=bytesWritten,proto3" json:"bytes_written,omitempty"`             // received from writers, and stored by copy jobs
-	Commits          int64  `protobuf:"varint,15,opt,name=commits,proto3" json:"commits,omitempty"`                                           // of written files, that were stored
-	CommitErrors     int64  `protobuf:"varint,16,opt,name=commit_errors,json=commitErrors,proto3" json:"commit_errors,omitempty"`             // and writes that have failed before
+	// jobs or repairs.
+	UfsBytesForReads int64 `protobuf:"varint,12,opt,name=ufs_bytes_for_reads,json=ufsBytesForReads,proto3" json:"ufs_bytes_for_reads,omitempty"`
+	PassthroughBytes int64 `protobuf:"varint,13,opt,name=passthrough_bytes,json=passthroughBytes,proto3" json:"passthrough_bytes,omitempty"` // in a master's sum: the passed_bytes of its clients
+	BytesWritten     int64 `protobuf:"varint,14,opt,name=bytes_written,json=bytesWritten,proto3" json:"bytes_written,omitempty"`             // received from writers, and stored by copy jobs
+	Commits          int64 `protobuf:"varint,15,opt,name=commits,proto3" json:"commits,omitempty"`                                           // of written files, that were stored
+	CommitErrors     int64 `protobuf:"varint,16,opt,name=commit_errors,json=commitErrors,proto3" json:"commit_errors,omitempty"`             // and writes that have failed before
 	// The rest is of one worker, and not in sums.
 	RemoteBytes       int64   `protobuf:"varint,20,opt,name=remote_bytes,json=remoteBytes,proto3" json:"remote_bytes,omitempty"`                       // that have crossed the network between a worker and a reader's host
 	UfsBytesForRemote int64   `protobuf:"varint,21,opt,name=ufs_bytes_for_remote,json=ufsBytesForRemote,proto3" json:"ufs_bytes_for_remote,omitempty"` // what of ufs_bytes_for_reads was fetched for another host
@@ -1129,8 +1121,8 @@ func (x *Counters) GetRecoveryFiles() int64 {
 }
 
 func (x *Counters) GetUfsBytesForReads() int64 {
-	if x != nil && x.UfsBytesForReads != nil {
-		return *x.UfsBytesForReads
+	if x != nil {
+		return x.UfsBytesForReads
 	}
 	return 0
 }
@@ -2129,7 +2121,7 @@ func (x *S3Reply) GetMessage() []byte {
 	return nil
 }
 
-// DraftRef names a draft in a tree that can outlive its worker. It needs the feature savepoints.
+// DraftRef names a draft in a tree that can outlive its worker.
 type DraftRef struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Slot          string                 `protobuf:"bytes,1,opt,name=slot,proto3" json:"slot,omitempty"`          // random: 16 to 64 letters and digits. A client uses it for one draft after the other
@@ -2271,10 +2263,10 @@ var File_common_proto protoreflect.FileDescriptor
 
 const file_common_proto_rawDesc = "" +
 	"\n" +
-	"\fcommon.proto\x12\vmillrace.v1\"\xda\x04\n" +
+	"\fcommon.proto\x12\vmillrace.v2\"\xda\x04\n" +
 	"\x05Entry\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\fR\x04path\x12)\n" +
-	"\x04type\x18\x02 \x01(\x0e2\x15.millrace.v1.FileTypeR\x04type\x12\x12\n" +
+	"\x04type\x18\x02 \x01(\x0e2\x15.millrace.v2.FileTypeR\x04type\x12\x12\n" +
 	"\x04size\x18\x03 \x01(\x03R\x04size\x12\x19\n" +
 	"\bmtime_ms\x18\x04 \x01(\x03R\amtimeMs\x12\x10\n" +
 	"\x03tag\x18\x05 \x01(\fR\x03tag\x12\x17\n" +
@@ -2289,7 +2281,7 @@ const file_common_proto_rawDesc = "" +
 	"\n" +
 	"mtime_rest\x182 \x01(\rR\tmtimeRest\x12\x1a\n" +
 	"\bwritable\x18Z \x01(\bR\bwritable\x12%\n" +
-	"\x04attr\x18[ \x01(\v2\x11.millrace.v1.AttrR\x04attr\x12\x1f\n" +
+	"\x04attr\x18[ \x01(\v2\x11.millrace.v2.AttrR\x04attr\x12\x1f\n" +
 	"\vstrict_attr\x18\\ \x01(\bR\n" +
 	"strictAttr\x12\x16\n" +
 	"\x06marker\x18] \x01(\bR\x06marker\x12#\n" +
@@ -2305,7 +2297,7 @@ const file_common_proto_rawDesc = "" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
 	"\x04path\x18\x02 \x01(\fR\x04path\x12\x10\n" +
 	"\x03uri\x18\x03 \x01(\tR\x03uri\x12<\n" +
-	"\aoptions\x18\x04 \x03(\v2\".millrace.v1.UFSMount.OptionsEntryR\aoptions\x12\x1d\n" +
+	"\aoptions\x18\x04 \x03(\v2\".millrace.v2.UFSMount.OptionsEntryR\aoptions\x12\x1d\n" +
 	"\n" +
 	"block_size\x18\x05 \x01(\x03R\tblockSize\x12\x1c\n" +
 	"\tfreshness\x18\x06 \x01(\tR\tfreshness\x12\x15\n" +
@@ -2318,14 +2310,14 @@ const file_common_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"Q\n" +
 	"\x06Mounts\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\x04R\aversion\x12-\n" +
-	"\x06mounts\x18\x02 \x03(\v2\x15.millrace.v1.UFSMountR\x06mounts\"6\n" +
+	"\x06mounts\x18\x02 \x03(\v2\x15.millrace.v2.UFSMountR\x06mounts\"6\n" +
 	"\fPlacedWorker\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x16\n" +
 	"\x06weight\x18\x02 \x01(\x04R\x06weight\"\x80\x01\n" +
 	"\tPlacement\x12\x14\n" +
 	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x12(\n" +
 	"\x10whole_file_limit\x18\x02 \x01(\x03R\x0ewholeFileLimit\x123\n" +
-	"\aworkers\x18\x03 \x03(\v2\x19.millrace.v1.PlacedWorkerR\aworkers\"\x97\x02\n" +
+	"\aworkers\x18\x03 \x03(\v2\x19.millrace.v2.PlacedWorkerR\aworkers\"\x97\x02\n" +
 	"\x04Tier\x12\x16\n" +
 	"\x06medium\x18\x01 \x01(\tR\x06medium\x12\x10\n" +
 	"\x03dir\x18\x02 \x01(\tR\x03dir\x12%\n" +
@@ -2355,24 +2347,23 @@ const file_common_proto_rawDesc = "" +
 	"\vunix_socket\x18\x04 \x01(\tR\n" +
 	"unixSocket\x12\x17\n" +
 	"\aboot_id\x18\x05 \x01(\tR\x06bootId\x12%\n" +
-	"\x0efailure_domain\x18\x06 \x01(\tR\rfailureDomain\"=\n" +
+	"\x0efailure_domain\x18\x06 \x01(\tR\rfailureDomain\"!\n" +
 	"\x05Build\x12\x18\n" +
-	"\aversion\x18\x01 \x01(\tR\aversion\x12\x1a\n" +
-	"\bfeatures\x18\x02 \x03(\tR\bfeatures\"\x82\x02\n" +
+	"\aversion\x18\x01 \x01(\tR\aversion\"\x82\x02\n" +
 	"\n" +
 	"WorkerInfo\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12:\n" +
-	"\taddresses\x18\x02 \x01(\v2\x1c.millrace.v1.WorkerAddressesR\taddresses\x12\x14\n" +
+	"\taddresses\x18\x02 \x01(\v2\x1c.millrace.v2.WorkerAddressesR\taddresses\x12\x14\n" +
 	"\x05state\x18\x03 \x01(\tR\x05state\x12'\n" +
-	"\x05tiers\x18\x04 \x03(\v2\x11.millrace.v1.TierR\x05tiers\x12\x18\n" +
+	"\x05tiers\x18\x04 \x03(\v2\x11.millrace.v2.TierR\x05tiers\x12\x18\n" +
 	"\aversion\x18\x05 \x01(\tR\aversion\x121\n" +
-	"\x06writes\x18\x06 \x01(\v2\x19.millrace.v1.WorkerWritesR\x06writes\x12\x1c\n" +
-	"\tduplicate\x18\a \x01(\tR\tduplicate\"\x99\a\n" +
+	"\x06writes\x18\x06 \x01(\v2\x19.millrace.v2.WorkerWritesR\x06writes\x12\x1c\n" +
+	"\tduplicate\x18\a \x01(\tR\tduplicate\"\xfc\x06\n" +
 	"\bCounters\x12!\n" +
 	"\fbytes_served\x18\x01 \x01(\x03R\vbytesServed\x12$\n" +
 	"\x0eufs_bytes_read\x18\x02 \x01(\x03R\fufsBytesRead\x12$\n" +
 	"\x0eufs_list_bytes\x18\x03 \x01(\x03R\fufsListBytes\x12I\n" +
-	"\fufs_requests\x18\x04 \x03(\v2&.millrace.v1.Counters.UfsRequestsEntryR\vufsRequests\x12\x1b\n" +
+	"\fufs_requests\x18\x04 \x03(\v2&.millrace.v2.Counters.UfsRequestsEntryR\vufsRequests\x12\x1b\n" +
 	"\tpage_hits\x18\x05 \x01(\x03R\bpageHits\x12\x1f\n" +
 	"\vpage_misses\x18\x06 \x01(\x03R\n" +
 	"pageMisses\x12'\n" +
@@ -2382,8 +2373,8 @@ const file_common_proto_rawDesc = "" +
 	"\n" +
 	"opens_copy\x18\n" +
 	" \x01(\x03R\topensCopy\x12%\n" +
-	"\x0erecovery_files\x18\v \x01(\x03R\rrecoveryFiles\x122\n" +
-	"\x13ufs_bytes_for_reads\x18\f \x01(\x03H\x00R\x10ufsBytesForReads\x88\x01\x01\x12+\n" +
+	"\x0erecovery_files\x18\v \x01(\x03R\rrecoveryFiles\x12-\n" +
+	"\x13ufs_bytes_for_reads\x18\f \x01(\x03R\x10ufsBytesForReads\x12+\n" +
 	"\x11passthrough_bytes\x18\r \x01(\x03R\x10passthroughBytes\x12#\n" +
 	"\rbytes_written\x18\x0e \x01(\x03R\fbytesWritten\x12\x18\n" +
 	"\acommits\x18\x0f \x01(\x03R\acommits\x12#\n" +
@@ -2397,8 +2388,7 @@ const file_common_proto_rawDesc = "" +
 	"ufsLatency\x1a>\n" +
 	"\x10UfsRequestsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01B\x16\n" +
-	"\x14_ufs_bytes_for_reads\"v\n" +
+	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\"v\n" +
 	"\vErrorDetail\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\rR\x04kind\x12%\n" +
 	"\x0eleader_address\x18\x02 \x01(\tR\rleaderAddress\x12\x12\n" +
@@ -2411,7 +2401,7 @@ const file_common_proto_rawDesc = "" +
 	"\batime_ns\x18\x04 \x01(\x03R\aatimeNs\x12\x19\n" +
 	"\bctime_ns\x18\x05 \x01(\x03R\actimeNs\x12\x12\n" +
 	"\x04link\x18\x06 \x01(\fR\x04link\x12(\n" +
-	"\x05inode\x18\a \x01(\v2\x12.millrace.v1.InodeR\x05inode\x12\x18\n" +
+	"\x05inode\x18\a \x01(\v2\x12.millrace.v2.InodeR\x05inode\x12\x18\n" +
 	"\aindexed\x18\b \x01(\bR\aindexed\x12\x14\n" +
 	"\x05unset\x18\t \x01(\rR\x05unset\x12\x16\n" +
 	"\x06origin\x18\n" +
@@ -2456,7 +2446,7 @@ const file_common_proto_rawDesc = "" +
 	"\asession\x18\x02 \x01(\x04R\asession\"R\n" +
 	"\fClientUpload\x12\x12\n" +
 	"\x04etag\x18\x01 \x01(\tR\x04etag\x12.\n" +
-	"\x05parts\x18\x02 \x01(\v2\x18.millrace.v1.ClientPartsR\x05parts\"_\n" +
+	"\x05parts\x18\x02 \x01(\v2\x18.millrace.v2.ClientPartsR\x05parts\"_\n" +
 	"\vClientParts\x12\x14\n" +
 	"\x05sizes\x18\x01 \x03(\x03R\x05sizes\x12\x1c\n" +
 	"\talgorithm\x18\x02 \x01(\tR\talgorithm\x12\x1c\n" +
@@ -2468,7 +2458,7 @@ const file_common_proto_rawDesc = "" +
 	"\x03gid\x18\x03 \x01(\rH\x02R\x03gid\x88\x01\x01\x12\x1e\n" +
 	"\batime_ns\x18\x04 \x01(\x03H\x03R\aatimeNs\x88\x01\x01\x12\x1e\n" +
 	"\bmtime_ns\x18\x05 \x01(\x03H\x04R\amtimeNs\x88\x01\x01\x12*\n" +
-	"\x06xattrs\x18\x06 \x03(\v2\x12.millrace.v1.XattrR\x06xattrs\x12\x15\n" +
+	"\x06xattrs\x18\x06 \x03(\v2\x12.millrace.v2.XattrR\x06xattrs\x12\x15\n" +
 	"\x03acl\x18\a \x01(\fH\x05R\x03acl\x88\x01\x01\x12$\n" +
 	"\vdefault_acl\x18\b \x01(\fH\x06R\n" +
 	"defaultAcl\x88\x01\x01\x12\x18\n" +
@@ -2488,8 +2478,8 @@ const file_common_proto_rawDesc = "" +
 	"\x02op\x18\x01 \x01(\tR\x02op\x12\x12\n" +
 	"\x04path\x18\x02 \x01(\fR\x04path\x12\x16\n" +
 	"\x06source\x18\x03 \x01(\fR\x06source\x127\n" +
-	"\x05query\x18\x04 \x03(\v2!.millrace.v1.S3Request.QueryEntryR\x05query\x12:\n" +
-	"\x06header\x18\x05 \x03(\v2\".millrace.v1.S3Request.HeaderEntryR\x06header\x12\x12\n" +
+	"\x05query\x18\x04 \x03(\v2!.millrace.v2.S3Request.QueryEntryR\x05query\x12:\n" +
+	"\x06header\x18\x05 \x03(\v2\".millrace.v2.S3Request.HeaderEntryR\x06header\x12\x12\n" +
 	"\x04body\x18\x06 \x01(\fR\x04body\x12\x1e\n" +
 	"\n" +
 	"subscriber\x18\a \x01(\tR\n" +
@@ -2503,7 +2493,7 @@ const file_common_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01\"\xd8\x01\n" +
 	"\aS3Reply\x12\x16\n" +
 	"\x06status\x18\x01 \x01(\rR\x06status\x128\n" +
-	"\x06header\x18\x02 \x03(\v2 .millrace.v1.S3Reply.HeaderEntryR\x06header\x12\x12\n" +
+	"\x06header\x18\x02 \x03(\v2 .millrace.v2.S3Reply.HeaderEntryR\x06header\x12\x12\n" +
 	"\x04body\x18\x03 \x01(\fR\x04body\x12\x12\n" +
 	"\x04code\x18\x04 \x01(\fR\x04code\x12\x18\n" +
 	"\amessage\x18\x05 \x01(\fR\amessage\x1a9\n" +
@@ -2542,52 +2532,52 @@ func file_common_proto_rawDescGZIP() []byte {
 var file_common_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
 var file_common_proto_msgTypes = make([]protoimpl.MessageInfo, 28)
 var file_common_proto_goTypes = []any{
-	(FileType)(0),           // 0: millrace.v1.FileType
-	(*Entry)(nil),           // 1: millrace.v1.Entry
-	(*UFSMount)(nil),        // 2: millrace.v1.UFSMount
-	(*Mounts)(nil),          // 3: millrace.v1.Mounts
-	(*PlacedWorker)(nil),    // 4: millrace.v1.PlacedWorker
-	(*Placement)(nil),       // 5: millrace.v1.Placement
-	(*Tier)(nil),            // 6: millrace.v1.Tier
-	(*UFSTrouble)(nil),      // 7: millrace.v1.UFSTrouble
-	(*WorkerAddresses)(nil), // 8: millrace.v1.WorkerAddresses
-	(*Build)(nil),           // 9: millrace.v1.Build
-	(*WorkerInfo)(nil),      // 10: millrace.v1.WorkerInfo
-	(*Counters)(nil),        // 11: millrace.v1.Counters
-	(*ErrorDetail)(nil),     // 12: millrace.v1.ErrorDetail
-	(*Attr)(nil),            // 13: millrace.v1.Attr
-	(*Inode)(nil),           // 14: millrace.v1.Inode
-	(*Truncation)(nil),      // 15: millrace.v1.Truncation
-	(*ClientUpload)(nil),    // 16: millrace.v1.ClientUpload
-	(*ClientParts)(nil),     // 17: millrace.v1.ClientParts
-	(*AttrChange)(nil),      // 18: millrace.v1.AttrChange
-	(*Xattr)(nil),           // 19: millrace.v1.Xattr
-	(*S3Request)(nil),       // 20: millrace.v1.S3Request
-	(*S3Reply)(nil),         // 21: millrace.v1.S3Reply
-	(*DraftRef)(nil),        // 22: millrace.v1.DraftRef
-	(*WorkerWrites)(nil),    // 23: millrace.v1.WorkerWrites
-	nil,                     // 24: millrace.v1.UFSMount.OptionsEntry
-	nil,                     // 25: millrace.v1.Counters.UfsRequestsEntry
-	nil,                     // 26: millrace.v1.S3Request.QueryEntry
-	nil,                     // 27: millrace.v1.S3Request.HeaderEntry
-	nil,                     // 28: millrace.v1.S3Reply.HeaderEntry
+	(FileType)(0),           // 0: millrace.v2.FileType
+	(*Entry)(nil),           // 1: millrace.v2.Entry
+	(*UFSMount)(nil),        // 2: millrace.v2.UFSMount
+	(*Mounts)(nil),          // 3: millrace.v2.Mounts
+	(*PlacedWorker)(nil),    // 4: millrace.v2.PlacedWorker
+	(*Placement)(nil),       // 5: millrace.v2.Placement
+	(*Tier)(nil),            // 6: millrace.v2.Tier
+	(*UFSTrouble)(nil),      // 7: millrace.v2.UFSTrouble
+	(*WorkerAddresses)(nil), // 8: millrace.v2.WorkerAddresses
+	(*Build)(nil),           // 9: millrace.v2.Build
+	(*WorkerInfo)(nil),      // 10: millrace.v2.WorkerInfo
+	(*Counters)(nil),        // 11: millrace.v2.Counters
+	(*ErrorDetail)(nil),     // 12: millrace.v2.ErrorDetail
+	(*Attr)(nil),            // 13: millrace.v2.Attr
+	(*Inode)(nil),           // 14: millrace.v2.Inode
+	(*Truncation)(nil),      // 15: millrace.v2.Truncation
+	(*ClientUpload)(nil),    // 16: millrace.v2.ClientUpload
+	(*ClientParts)(nil),     // 17: millrace.v2.ClientParts
+	(*AttrChange)(nil),      // 18: millrace.v2.AttrChange
+	(*Xattr)(nil),           // 19: millrace.v2.Xattr
+	(*S3Request)(nil),       // 20: millrace.v2.S3Request
+	(*S3Reply)(nil),         // 21: millrace.v2.S3Reply
+	(*DraftRef)(nil),        // 22: millrace.v2.DraftRef
+	(*WorkerWrites)(nil),    // 23: millrace.v2.WorkerWrites
+	nil,                     // 24: millrace.v2.UFSMount.OptionsEntry
+	nil,                     // 25: millrace.v2.Counters.UfsRequestsEntry
+	nil,                     // 26: millrace.v2.S3Request.QueryEntry
+	nil,                     // 27: millrace.v2.S3Request.HeaderEntry
+	nil,                     // 28: millrace.v2.S3Reply.HeaderEntry
 }
 var file_common_proto_depIdxs = []int32{
-	0,  // 0: millrace.v1.Entry.type:type_name -> millrace.v1.FileType
-	13, // 1: millrace.v1.Entry.attr:type_name -> millrace.v1.Attr
-	24, // 2: millrace.v1.UFSMount.options:type_name -> millrace.v1.UFSMount.OptionsEntry
-	2,  // 3: millrace.v1.Mounts.mounts:type_name -> millrace.v1.UFSMount
-	4,  // 4: millrace.v1.Placement.workers:type_name -> millrace.v1.PlacedWorker
-	8,  // 5: millrace.v1.WorkerInfo.addresses:type_name -> millrace.v1.WorkerAddresses
-	6,  // 6: millrace.v1.WorkerInfo.tiers:type_name -> millrace.v1.Tier
-	23, // 7: millrace.v1.WorkerInfo.writes:type_name -> millrace.v1.WorkerWrites
-	25, // 8: millrace.v1.Counters.ufs_requests:type_name -> millrace.v1.Counters.UfsRequestsEntry
-	14, // 9: millrace.v1.Attr.inode:type_name -> millrace.v1.Inode
-	17, // 10: millrace.v1.ClientUpload.parts:type_name -> millrace.v1.ClientParts
-	19, // 11: millrace.v1.AttrChange.xattrs:type_name -> millrace.v1.Xattr
-	26, // 12: millrace.v1.S3Request.query:type_name -> millrace.v1.S3Request.QueryEntry
-	27, // 13: millrace.v1.S3Request.header:type_name -> millrace.v1.S3Request.HeaderEntry
-	28, // 14: millrace.v1.S3Reply.header:type_name -> millrace.v1.S3Reply.HeaderEntry
+	0,  // 0: millrace.v2.Entry.type:type_name -> millrace.v2.FileType
+	13, // 1: millrace.v2.Entry.attr:type_name -> millrace.v2.Attr
+	24, // 2: millrace.v2.UFSMount.options:type_name -> millrace.v2.UFSMount.OptionsEntry
+	2,  // 3: millrace.v2.Mounts.mounts:type_name -> millrace.v2.UFSMount
+	4,  // 4: millrace.v2.Placement.workers:type_name -> millrace.v2.PlacedWorker
+	8,  // 5: millrace.v2.WorkerInfo.addresses:type_name -> millrace.v2.WorkerAddresses
+	6,  // 6: millrace.v2.WorkerInfo.tiers:type_name -> millrace.v2.Tier
+	23, // 7: millrace.v2.WorkerInfo.writes:type_name -> millrace.v2.WorkerWrites
+	25, // 8: millrace.v2.Counters.ufs_requests:type_name -> millrace.v2.Counters.UfsRequestsEntry
+	14, // 9: millrace.v2.Attr.inode:type_name -> millrace.v2.Inode
+	17, // 10: millrace.v2.ClientUpload.parts:type_name -> millrace.v2.ClientParts
+	19, // 11: millrace.v2.AttrChange.xattrs:type_name -> millrace.v2.Xattr
+	26, // 12: millrace.v2.S3Request.query:type_name -> millrace.v2.S3Request.QueryEntry
+	27, // 13: millrace.v2.S3Request.header:type_name -> millrace.v2.S3Request.HeaderEntry
+	28, // 14: millrace.v2.S3Reply.header:type_name -> millrace.v2.S3Reply.HeaderEntry
 	15, // [15:15] is the sub-list for method output_type
 	15, // [15:15] is the sub-list for method input_type
 	15, // [15:15] is the sub-list for extension type_name
@@ -2600,7 +2590,6 @@ func file_common_proto_init() {
 	if File_common_proto != nil {
 		return
 	}
-	file_common_proto_msgTypes[10].OneofWrappers = []any{}
 	file_common_proto_msgTypes[17].OneofWrappers = []any{}
 	file_common_proto_msgTypes[18].OneofWrappers = []any{}
 	type x struct{}

@@ -491,10 +491,10 @@ var File_copy_proto protoreflect.FileDescriptor
 const file_copy_proto_rawDesc = "" +
 	"\n" +
 	"\n" +
-	"copy.proto\x12\vmillrace.v1\x1a\fcommon.proto\x1a\fworker.proto\"\xa7\x01\n" +
+	"copy.proto\x12\vmillrace.v2\x1a\fcommon.proto\x1a\fworker.proto\"\xa7\x01\n" +
 	"\bCopyTask\x12\x15\n" +
 	"\x06job_id\x18\x01 \x01(\tR\x05jobId\x12+\n" +
-	"\x05items\x18\x02 \x03(\v2\x15.millrace.v1.CopyItemR\x05items\x12\x16\n" +
+	"\x05items\x18\x02 \x03(\v2\x15.millrace.v2.CopyItemR\x05items\x12\x16\n" +
 	"\x06verify\x18\x03 \x01(\bR\x06verify\x12\x1c\n" +
 	"\tbandwidth\x18\x04 \x01(\x03R\tbandwidth\x12!\n" +
 	"\fignore_etags\x18\x05 \x01(\bR\vignoreEtags\"\xd6\x01\n" +
@@ -504,7 +504,7 @@ const file_copy_proto_rawDesc = "" +
 	"\vmodified_ns\x18\x03 \x01(\x03R\n" +
 	"modifiedNs\x12\x1a\n" +
 	"\brecorded\x18\x04 \x01(\bR\brecorded\x12/\n" +
-	"\x06target\x18\x05 \x01(\v2\x17.millrace.v1.CopyTargetR\x06target\x12\x16\n" +
+	"\x06target\x18\x05 \x01(\v2\x17.millrace.v2.CopyTargetR\x06target\x12\x16\n" +
 	"\x06object\x18\x06 \x01(\bR\x06object\x12\x14\n" +
 	"\x05newer\x18\a \x01(\bR\x05newer\"\x95\x02\n" +
 	"\n" +
@@ -512,7 +512,7 @@ const file_copy_proto_rawDesc = "" +
 	"\bmount_id\x18\x01 \x01(\x04R\amountId\x12\x12\n" +
 	"\x04tree\x18\x02 \x01(\bR\x04tree\x12\x12\n" +
 	"\x04path\x18\x03 \x01(\fR\x04path\x12+\n" +
-	"\x04attr\x18\x04 \x01(\v2\x17.millrace.v1.AttrChangeR\x04attr\x12\x10\n" +
+	"\x04attr\x18\x04 \x01(\v2\x17.millrace.v2.AttrChangeR\x04attr\x12\x10\n" +
 	"\x03old\x18\x05 \x01(\fR\x03old\x12\x18\n" +
 	"\adiffers\x18\x06 \x01(\bR\adiffers\x12%\n" +
 	"\fold_mtime_ns\x18\a \x01(\x03H\x00R\n" +
@@ -526,13 +526,13 @@ const file_copy_proto_rawDesc = "" +
 	"\x11ReadManifestReply\x12\x12\n" +
 	"\x04data\x18\x01 \x01(\fR\x04data\"[\n" +
 	"\x14WriteManifestRequest\x12/\n" +
-	"\x06target\x18\x01 \x01(\v2\x17.millrace.v1.CopyTargetR\x06target\x12\x12\n" +
+	"\x06target\x18\x01 \x01(\v2\x17.millrace.v2.CopyTargetR\x06target\x12\x12\n" +
 	"\x04data\x18\x02 \x01(\fR\x04data\"\x14\n" +
 	"\x12WriteManifestReply2\xf7\x01\n" +
 	"\vCopyService\x12?\n" +
-	"\vRunCopyTask\x12\x15.millrace.v1.CopyTask\x1a\x17.millrace.v1.LoadResult0\x01\x12P\n" +
-	"\fReadManifest\x12 .millrace.v1.ReadManifestRequest\x1a\x1e.millrace.v1.ReadManifestReply\x12U\n" +
-	"\rWriteManifest\x12!.millrace.v1.WriteManifestRequest\x1a\x1f.millrace.v1.WriteManifestReply(\x01B\x0eZ\fmillrace/apib\x06proto3"
+	"\vRunCopyTask\x12\x15.millrace.v2.CopyTask\x1a\x17.millrace.v2.LoadResult0\x01\x12P\n" +
+	"\fReadManifest\x12 .millrace.v2.ReadManifestRequest\x1a\x1e.millrace.v2.ReadManifestReply\x12U\n" +
+	"\rWriteManifest\x12!.millrace.v2.WriteManifestRequest\x1a\x1f.millrace.v2.WriteManifestReply(\x01B\x0eZ\fmillrace/apib\x06proto3"
 
 var (
 	file_copy_proto_rawDescOnce sync.Once
@@ -548,27 +548,27 @@ func file_copy_proto_rawDescGZIP() []byte {
 
 var file_copy_proto_msgTypes = make([]protoimpl.MessageInfo, 7)
 var file_copy_proto_goTypes = []any{
-	(*CopyTask)(nil),             // 0: millrace.v1.CopyTask
-	(*CopyItem)(nil),             // 1: millrace.v1.CopyItem
-	(*CopyTarget)(nil),           // 2: millrace.v1.CopyTarget
-	(*ReadManifestRequest)(nil),  // 3: millrace.v1.ReadManifestRequest
-	(*ReadManifestReply)(nil),    // 4: millrace.v1.ReadManifestReply
-	(*WriteManifestRequest)(nil), // 5: millrace.v1.WriteManifestRequest
-	(*WriteManifestReply)(nil),   // 6: millrace.v1.WriteManifestReply
-	(*AttrChange)(nil),           // 7: millrace.v1.AttrChange
-	(*LoadResult)(nil),           // 8: millrace.v1.LoadResult
+	(*CopyTask)(nil),             // 0: millrace.v2.CopyTask
+	(*CopyItem)(nil),             // 1: millrace.v2.CopyItem
+	(*CopyTarget)(nil),           // 2: millrace.v2.CopyTarget
+	(*ReadManifestRequest)(nil),  // 3: millrace.v2.ReadManifestRequest
+	(*ReadManifestReply)(nil),    // 4: millrace.v2.ReadManifestReply
+	(*WriteManifestRequest)(nil), // 5: millrace.v2.WriteManifestRequest
+	(*WriteManifestReply)(nil),   // 6: millrace.v2.WriteManifestReply
+	(*AttrChange)(nil),           // 7: millrace.v2.AttrChange
+	(*LoadResult)(nil),           // 8: millrace.v2.LoadResult
 }
 var file_copy_proto_depIdxs = []int32{
-	1, // 0: millrace.v1.CopyTask.items:type_name -> millrace.v1.CopyItem
-	2, // 1: millrace.v1.CopyItem.target:type_name -> millrace.v1.CopyTarget
-	7, // 2: millrace.v1.CopyTarget.attr:type_name -> millrace.v1.AttrChange
-	2, // 3: millrace.v1.WriteManifestRequest.target:type_name -> millrace.v1.CopyTarget
-	0, // 4: millrace.v1.CopyService.RunCopyTask:input_type -> millrace.v1.CopyTask
-	3, // 5: millrace.v1.CopyService.ReadManifest:input_type -> millrace.v1.ReadManifestRequest
-	5, // 6: millrace.v1.CopyService.WriteManifest:input_type -> millrace.v1.WriteManifestRequest
-	8, // 7: millrace.v1.CopyService.RunCopyTask:output_type -> millrace.v1.LoadResult
-	4, // 8: millrace.v1.CopyService.ReadManifest:output_type -> millrace.v1.ReadManifestReply
-	6, // 9: millrace.v1.CopyService.WriteManifest:output_type -> millrace.v1.WriteManifestReply
+	1, // 0: millrace.v2.CopyTask.items:type_name -> millrace.v2.CopyItem
+	2, // 1: millrace.v2.CopyItem.target:type_name -> millrace.v2.CopyTarget
+	7, // 2: millrace.v2.CopyTarget.attr:type_name -> millrace.v2.AttrChange
+	2, // 3: millrace.v2.WriteManifestRequest.target:type_name -> millrace.v2.CopyTarget
+	0, // 4: millrace.v2.CopyService.RunCopyTask:input_type -> millrace.v2.CopyTask
+	3, // 5: millrace.v2.CopyService.ReadManifest:input_type -> millrace.v2.ReadManifestRequest
+	5, // 6: millrace.v2.CopyService.WriteManifest:input_type -> millrace.v2.WriteManifestRequest
+	8, // 7: millrace.v2.CopyService.RunCopyTask:output_type -> millrace.v2.LoadResult
+	4, // 8: millrace.v2.CopyService.ReadManifest:output_type -> millrace.v2.ReadManifestReply
+	6, // 9: millrace.v2.CopyService.WriteManifest:output_type -> millrace.v2.WriteManifestReply
 	7, // [7:10] is the sub-list for method output_type
 	4, // [4:7] is the sub-list for method input_type
 	4, // [4:4] is the sub-list for extension type_name

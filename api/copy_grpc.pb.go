@@ -19,9 +19,9 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	CopyService_RunCopyTask_FullMethodName   = "/millrace.v1.CopyService/RunCopyTask"
-	CopyService_ReadManifest_FullMethodName  = "/millrace.v1.CopyService/ReadManifest"
-	CopyService_WriteManifest_FullMethodName = "/millrace.v1.CopyService/WriteManifest"
+	CopyService_RunCopyTask_FullMethodName   = "/millrace.v2.CopyService/RunCopyTask"
+	CopyService_ReadManifest_FullMethodName  = "/millrace.v2.CopyService/ReadManifest"
+	CopyService_WriteManifest_FullMethodName = "/millrace.v2.CopyService/WriteManifest"
 )
 
 // CopyServiceClient is the client API for CopyService service.
@@ -182,7 +182,7 @@ type CopyService_WriteManifestServer = grpc.ClientStreamingServer[WriteManifestR
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
 var CopyService_ServiceDesc = grpc.ServiceDesc{
-	ServiceName: "millrace.v1.CopyService",
+	ServiceName: "millrace.v2.CopyService",
 	HandlerType: (*CopyServiceServer)(nil),
 	Methods: []grpc.MethodDesc{
 		{

@@ -103,7 +103,7 @@ func (DraftOp) EnumDescriptor() ([]byte, []int) {
 // request may be repeated.
 type DraftRequest struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
-	Op      DraftOp                `protobuf:"varint,1,opt,name=op,proto3,enum=millrace.v1.DraftOp" json:"op,omitempty"`
+	Op      DraftOp                `protobuf:"varint,1,opt,name=op,proto3,enum=millrace.v2.DraftOp" json:"op,omitempty"`
 	Id      string                 `protobuf:"bytes,2,opt,name=id,proto3" json:"id,omitempty"` // random: 16 to 64 letters and digits
 	MountId uint64                 `protobuf:"varint,3,opt,name=mount_id,json=mountId,proto3" json:"mount_id,omitempty"`
 	Path    []byte                 `protobuf:"bytes,4,opt,name=path,proto3" json:"path,omitempty"` // in the namespace
@@ -536,7 +536,6 @@ type DraftReply struct {
 	Resumable     bool   `protobuf:"varint,11,opt,name=resumable,proto3" json:"resumable,omitempty"` // of a change or SAVE; without it, the writer need not keep changes
 	Saved         uint64 `protobuf:"varint,12,opt,name=saved,proto3" json:"saved,omitempty"`         // as in DraftRef
 	Lost          bool   `protobuf:"varint,13,opt,name=lost,proto3" json:"lost,omitempty"`           // the failure ends only this attempt
-	Recording     bool   `protobuf:"varint,14,opt,name=recording,proto3" json:"recording,omitempty"` // the masters record commits by their refs, from now on
 	Committed     bool   `protobuf:"varint,15,opt,name=committed,proto3" json:"committed,omitempty"` // of RESUME: an earlier attempt has done that. A commit returns its result
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -663,13 +662,6 @@ func (x *DraftReply) GetLost() bool {
 	return false
 }
 
-func (x *DraftReply) GetRecording() bool {
-	if x != nil {
-		return x.Recording
-	}
-	return false
-}
-
 func (x *DraftReply) GetCommitted() bool {
 	if x != nil {
 		return x.Committed
@@ -782,9 +774,9 @@ var File_draft_proto protoreflect.FileDescriptor
 
 const file_draft_proto_rawDesc = "" +
 	"\n" +
-	"\vdraft.proto\x12\vmillrace.v1\x1a\fcommon.proto\"\x82\x06\n" +
+	"\vdraft.proto\x12\vmillrace.v2\x1a\fcommon.proto\"\x82\x06\n" +
 	"\fDraftRequest\x12$\n" +
-	"\x02op\x18\x01 \x01(\x0e2\x14.millrace.v1.DraftOpR\x02op\x12\x0e\n" +
+	"\x02op\x18\x01 \x01(\x0e2\x14.millrace.v2.DraftOpR\x02op\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\tR\x02id\x12\x19\n" +
 	"\bmount_id\x18\x03 \x01(\x04R\amountId\x12\x12\n" +
 	"\x04path\x18\x04 \x01(\fR\x04path\x12\x16\n" +
@@ -795,22 +787,22 @@ const file_draft_proto_rawDesc = "" +
 	"\vbase_length\x18\t \x01(\x03R\n" +
 	"baseLength\x12@\n" +
 	"\aheaders\x18\n" +
-	" \x03(\v2&.millrace.v1.DraftRequest.HeadersEntryR\aheaders\x12\x12\n" +
+	" \x03(\v2&.millrace.v2.DraftRequest.HeadersEntryR\aheaders\x12\x12\n" +
 	"\x04hold\x18\v \x01(\bR\x04hold\x120\n" +
-	"\x06commit\x18\f \x01(\v2\x18.millrace.v1.DraftCommitR\x06commit\x12\x14\n" +
+	"\x06commit\x18\f \x01(\v2\x18.millrace.v2.DraftCommitR\x06commit\x12\x14\n" +
 	"\x05spare\x18\r \x01(\bR\x05spare\x12\x18\n" +
 	"\arecover\x18\x0e \x01(\bR\arecover\x12\x16\n" +
 	"\x06append\x18\x0f \x01(\bR\x06append\x12\x1f\n" +
 	"\vrecovery_id\x18\x10 \x01(\tR\n" +
 	"recoveryId\x12+\n" +
-	"\x04attr\x18\x11 \x01(\v2\x17.millrace.v1.AttrChangeR\x04attr\x12\x1d\n" +
+	"\x04attr\x18\x11 \x01(\v2\x17.millrace.v2.AttrChangeR\x04attr\x12\x1d\n" +
 	"\n" +
 	"single_put\x18\x12 \x01(\bR\tsinglePut\x12\x14\n" +
 	"\x05inode\x18\x13 \x01(\x04R\x05inode\x12\x18\n" +
 	"\athrough\x18\x14 \x01(\bR\athrough\x12\x18\n" +
 	"\aaccount\x18\x15 \x01(\tR\aaccount\x12\x12\n" +
 	"\x04user\x18\x16 \x01(\tR\x04user\x12'\n" +
-	"\x03ref\x18\x17 \x01(\v2\x15.millrace.v1.DraftRefR\x03ref\x12\x12\n" +
+	"\x03ref\x18\x17 \x01(\v2\x15.millrace.v2.DraftRefR\x03ref\x12\x12\n" +
 	"\x04save\x18\x18 \x01(\bR\x04save\x1a:\n" +
 	"\fHeadersEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
@@ -818,10 +810,10 @@ const file_draft_proto_rawDesc = "" +
 	"\vDraftCommit\x12\x19\n" +
 	"\buntil_ms\x18\x01 \x01(\x03R\auntilMs\x12\x16\n" +
 	"\x06strict\x18\x02 \x01(\bR\x06strict\x12+\n" +
-	"\x04attr\x18\x03 \x01(\v2\x17.millrace.v1.AttrChangeR\x04attr\x12\x16\n" +
+	"\x04attr\x18\x03 \x01(\v2\x17.millrace.v2.AttrChangeR\x04attr\x12\x16\n" +
 	"\x06pieces\x18\x04 \x03(\x03R\x06pieces\x12\x1a\n" +
 	"\brepeated\x18\x05 \x01(\bR\brepeated\x12*\n" +
-	"\x04part\x18\x06 \x01(\v2\x16.millrace.v1.S3RequestR\x04part\x12\x14\n" +
+	"\x04part\x18\x06 \x01(\v2\x16.millrace.v2.S3RequestR\x04part\x12\x14\n" +
 	"\x05fence\x18\a \x01(\x04R\x05fence\x12\x1e\n" +
 	"\n" +
 	"subscriber\x18\b \x01(\tR\n" +
@@ -829,16 +821,16 @@ const file_draft_proto_rawDesc = "" +
 	"\x04open\x18\t \x01(\bR\x04open\x12\x1c\n" +
 	"\texclusive\x18\n" +
 	" \x01(\bR\texclusive\x121\n" +
-	"\x06upload\x18\v \x01(\v2\x19.millrace.v1.ClientUploadR\x06upload\x12\x16\n" +
+	"\x06upload\x18\v \x01(\v2\x19.millrace.v2.ClientUploadR\x06upload\x12\x16\n" +
 	"\x06retain\x18\f \x01(\bR\x06retain\x12\x16\n" +
 	"\x06holder\x18\x12 \x01(\x06R\x06holder\x12\x12\n" +
 	"\x04edit\x18\r \x01(\bR\x04edit\x12\x1a\n" +
 	"\bunclosed\x18\x0e \x01(\bR\bunclosed\x127\n" +
 	"\n" +
-	"truncation\x18\x0f \x01(\v2\x17.millrace.v1.TruncationR\n" +
+	"truncation\x18\x0f \x01(\v2\x17.millrace.v2.TruncationR\n" +
 	"truncation\x12\x14\n" +
 	"\x05aside\x18\x10 \x01(\bR\x05aside\x12\x10\n" +
-	"\x03log\x18\x11 \x01(\bR\x03log\"\xc6\x03\n" +
+	"\x03log\x18\x11 \x01(\bR\x03log\"\xa8\x03\n" +
 	"\n" +
 	"DraftReply\x12\x15\n" +
 	"\x06now_ms\x18\x01 \x01(\x03R\x05nowMs\x12\x18\n" +
@@ -846,16 +838,15 @@ const file_draft_proto_rawDesc = "" +
 	"\afailure\x18\x03 \x01(\fR\afailure\x12\x12\n" +
 	"\x04kind\x18\x04 \x01(\rR\x04kind\x12\x12\n" +
 	"\x04data\x18\x05 \x01(\fR\x04data\x12(\n" +
-	"\x05entry\x18\x06 \x01(\v2\x12.millrace.v1.EntryR\x05entry\x125\n" +
-	"\brecovery\x18\a \x03(\v2\x19.millrace.v1.RecoveryFileR\brecovery\x12(\n" +
-	"\x04part\x18\b \x01(\v2\x14.millrace.v1.S3ReplyR\x04part\x12\x1a\n" +
+	"\x05entry\x18\x06 \x01(\v2\x12.millrace.v2.EntryR\x05entry\x125\n" +
+	"\brecovery\x18\a \x03(\v2\x19.millrace.v2.RecoveryFileR\brecovery\x12(\n" +
+	"\x04part\x18\b \x01(\v2\x14.millrace.v2.S3ReplyR\x04part\x12\x1a\n" +
 	"\boutgrown\x18\t \x01(\bR\boutgrown\x12\x1a\n" +
 	"\bretained\x18\n" +
 	" \x01(\bR\bretained\x12\x1c\n" +
 	"\tresumable\x18\v \x01(\bR\tresumable\x12\x14\n" +
 	"\x05saved\x18\f \x01(\x04R\x05saved\x12\x12\n" +
 	"\x04lost\x18\r \x01(\bR\x04lost\x12\x1c\n" +
-	"\trecording\x18\x0e \x01(\bR\trecording\x12\x1c\n" +
 	"\tcommitted\x18\x0f \x01(\bR\tcommitted\"\xbe\x01\n" +
 	"\fRecoveryFile\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
@@ -895,33 +886,33 @@ func file_draft_proto_rawDescGZIP() []byte {
 var file_draft_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
 var file_draft_proto_msgTypes = make([]protoimpl.MessageInfo, 5)
 var file_draft_proto_goTypes = []any{
-	(DraftOp)(0),         // 0: millrace.v1.DraftOp
-	(*DraftRequest)(nil), // 1: millrace.v1.DraftRequest
-	(*DraftCommit)(nil),  // 2: millrace.v1.DraftCommit
-	(*DraftReply)(nil),   // 3: millrace.v1.DraftReply
-	(*RecoveryFile)(nil), // 4: millrace.v1.RecoveryFile
-	nil,                  // 5: millrace.v1.DraftRequest.HeadersEntry
-	(*AttrChange)(nil),   // 6: millrace.v1.AttrChange
-	(*DraftRef)(nil),     // 7: millrace.v1.DraftRef
-	(*S3Request)(nil),    // 8: millrace.v1.S3Request
-	(*ClientUpload)(nil), // 9: millrace.v1.ClientUpload
-	(*Truncation)(nil),   // 10: millrace.v1.Truncation
-	(*Entry)(nil),        // 11: millrace.v1.Entry
-	(*S3Reply)(nil),      // 12: millrace.v1.S3Reply
+	(DraftOp)(0),         // 0: millrace.v2.DraftOp
+	(*DraftRequest)(nil), // 1: millrace.v2.DraftRequest
+	(*DraftCommit)(nil),  // 2: millrace.v2.DraftCommit
+	(*DraftReply)(nil),   // 3: millrace.v2.DraftReply
+	(*RecoveryFile)(nil), // 4: millrace.v2.RecoveryFile
+	nil,                  // 5: millrace.v2.DraftRequest.HeadersEntry
+	(*AttrChange)(nil),   // 6: millrace.v2.AttrChange
+	(*DraftRef)(nil),     // 7: millrace.v2.DraftRef
+	(*S3Request)(nil),    // 8: millrace.v2.S3Request
+	(*ClientUpload)(nil), // 9: millrace.v2.ClientUpload
+	(*Truncation)(nil),   // 10: millrace.v2.Truncation
+	(*Entry)(nil),        // 11: millrace.v2.Entry
+	(*S3Reply)(nil),      // 12: millrace.v2.S3Reply
 }
 var file_draft_proto_depIdxs = []int32{
-	0,  // 0: millrace.v1.DraftRequest.op:type_name -> millrace.v1.DraftOp
-	5,  // 1: millrace.v1.DraftRequest.headers:type_name -> millrace.v1.DraftRequest.HeadersEntry
-	2,  // 2: millrace.v1.DraftRequest.commit:type_name -> millrace.v1.DraftCommit
-	6,  // 3: millrace.v1.DraftRequest.attr:type_name -> millrace.v1.AttrChange
-	7,  // 4: millrace.v1.DraftRequest.ref:type_name -> millrace.v1.DraftRef
-	6,  // 5: millrace.v1.DraftCommit.attr:type_name -> millrace.v1.AttrChange
-	8,  // 6: millrace.v1.DraftCommit.part:type_name -> millrace.v1.S3Request
-	9,  // 7: millrace.v1.DraftCommit.upload:type_name -> millrace.v1.ClientUpload
-	10, // 8: millrace.v1.DraftCommit.truncation:type_name -> millrace.v1.Truncation
-	11, // 9: millrace.v1.DraftReply.entry:type_name -> millrace.v1.Entry
-	4,  // 10: millrace.v1.DraftReply.recovery:type_name -> millrace.v1.RecoveryFile
-	12, // 11: millrace.v1.DraftReply.part:type_name -> millrace.v1.S3Reply
+	0,  // 0: millrace.v2.DraftRequest.op:type_name -> millrace.v2.DraftOp
+	5,  // 1: millrace.v2.DraftRequest.headers:type_name -> millrace.v2.DraftRequest.HeadersEntry
+	2,  // 2: millrace.v2.DraftRequest.commit:type_name -> millrace.v2.DraftCommit
+	6,  // 3: millrace.v2.DraftRequest.attr:type_name -> millrace.v2.AttrChange
+	7,  // 4: millrace.v2.DraftRequest.ref:type_name -> millrace.v2.DraftRef
+	6,  // 5: millrace.v2.DraftCommit.attr:type_name -> millrace.v2.AttrChange
+	8,  // 6: millrace.v2.DraftCommit.part:type_name -> millrace.v2.S3Request
+	9,  // 7: millrace.v2.DraftCommit.upload:type_name -> millrace.v2.ClientUpload
+	10, // 8: millrace.v2.DraftCommit.truncation:type_name -> millrace.v2.Truncation
+	11, // 9: millrace.v2.DraftReply.entry:type_name -> millrace.v2.Entry
+	4,  // 10: millrace.v2.DraftReply.recovery:type_name -> millrace.v2.RecoveryFile
+	12, // 11: millrace.v2.DraftReply.part:type_name -> millrace.v2.S3Reply
 	12, // [12:12] is the sub-list for method output_type
 	12, // [12:12] is the sub-list for method input_type
 	12, // [12:12] is the sub-list for extension type_name

@@ -751,13 +751,13 @@ var File_fsck_proto protoreflect.FileDescriptor
 const file_fsck_proto_rawDesc = "" +
 	"\n" +
 	"\n" +
-	"fsck.proto\x12\vmillrace.v1\"#\n" +
+	"fsck.proto\x12\vmillrace.v2\"#\n" +
 	"\rCopiesRequest\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\fR\x04path\"\x89\x02\n" +
 	"\vCopiesReply\x12\x16\n" +
 	"\x06wanted\x18\x01 \x01(\rR\x06wanted\x12\x16\n" +
 	"\x06usable\x18\x02 \x01(\rR\x06usable\x121\n" +
-	"\aworkers\x18\x03 \x03(\v2\x17.millrace.v1.WorkerCopyR\aworkers\x12\x14\n" +
+	"\aworkers\x18\x03 \x03(\v2\x17.millrace.v2.WorkerCopyR\aworkers\x12\x14\n" +
 	"\x05bytes\x18\x04 \x01(\x03R\x05bytes\x12\x18\n" +
 	"\apartial\x18\x05 \x01(\bR\apartial\x12#\n" +
 	"\rencoded_bytes\x18\x06 \x01(\x03R\fencodedBytes\x12\x1f\n" +
@@ -777,14 +777,14 @@ const file_fsck_proto_rawDesc = "" +
 	"\x03all\x18\x03 \x01(\bR\x03all\x12/\n" +
 	"\x13remove_unreferenced\x18\x04 \x01(\bR\x12removeUnreferenced\"s\n" +
 	"\tFsckReply\x122\n" +
-	"\afinding\x18\x01 \x01(\v2\x18.millrace.v1.FsckFindingR\afinding\x122\n" +
-	"\asummary\x18\x02 \x01(\v2\x18.millrace.v1.FsckSummaryR\asummary\"\xc7\x01\n" +
+	"\afinding\x18\x01 \x01(\v2\x18.millrace.v2.FsckFindingR\afinding\x122\n" +
+	"\asummary\x18\x02 \x01(\v2\x18.millrace.v2.FsckSummaryR\asummary\"\xc7\x01\n" +
 	"\vFsckFinding\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x12\n" +
 	"\x04path\x18\x02 \x01(\fR\x04path\x12\x16\n" +
 	"\x06detail\x18\x03 \x01(\tR\x06detail\x12\x14\n" +
 	"\x05bytes\x18\x04 \x01(\x03R\x05bytes\x12.\n" +
-	"\x06ranges\x18\x05 \x03(\v2\x16.millrace.v1.FsckRangeR\x06ranges\x12\x18\n" +
+	"\x06ranges\x18\x05 \x03(\v2\x16.millrace.v2.FsckRangeR\x06ranges\x12\x18\n" +
 	"\aworkers\x18\x06 \x03(\tR\aworkers\x12\x18\n" +
 	"\asegment\x18\a \x01(\x04R\asegment\";\n" +
 	"\tFsckRange\x12\x16\n" +
@@ -797,7 +797,7 @@ const file_fsck_proto_rawDesc = "" +
 	"\n" +
 	"read_bytes\x18\x04 \x01(\x03R\treadBytes\x12%\n" +
 	"\x0etotals_checked\x18\x05 \x01(\bR\rtotalsChecked\x129\n" +
-	"\x05found\x18\x06 \x03(\v2#.millrace.v1.FsckSummary.FoundEntryR\x05found\x12)\n" +
+	"\x05found\x18\x06 \x03(\v2#.millrace.v2.FsckSummary.FoundEntryR\x05found\x12)\n" +
 	"\x10removed_replicas\x18\a \x01(\x03R\x0fremovedReplicas\x12)\n" +
 	"\x10encoded_segments\x18\b \x01(\x03R\x0fencodedSegments\x12\x1f\n" +
 	"\vsaved_bytes\x18\t \x01(\x03R\n" +
@@ -817,9 +817,9 @@ const file_fsck_proto_rawDesc = "" +
 	"otherBytes\x12\x12\n" +
 	"\x04done\x18\x06 \x01(\bR\x04done2\xcb\x01\n" +
 	"\vFsckService\x12>\n" +
-	"\x06Copies\x12\x1a.millrace.v1.CopiesRequest\x1a\x18.millrace.v1.CopiesReply\x12:\n" +
-	"\x04Fsck\x12\x18.millrace.v1.FsckRequest\x1a\x16.millrace.v1.FsckReply0\x01\x12@\n" +
-	"\x06Encode\x12\x1a.millrace.v1.EncodeRequest\x1a\x18.millrace.v1.EncodeReply0\x01B\x0eZ\fmillrace/apib\x06proto3"
+	"\x06Copies\x12\x1a.millrace.v2.CopiesRequest\x1a\x18.millrace.v2.CopiesReply\x12:\n" +
+	"\x04Fsck\x12\x18.millrace.v2.FsckRequest\x1a\x16.millrace.v2.FsckReply0\x01\x12@\n" +
+	"\x06Encode\x12\x1a.millrace.v2.EncodeRequest\x1a\x18.millrace.v2.EncodeReply0\x01B\x0eZ\fmillrace/apib\x06proto3"
 
 var (
 	file_fsck_proto_rawDescOnce sync.Once
@@ -835,30 +835,30 @@ func file_fsck_proto_rawDescGZIP() []byte {
 
 var file_fsck_proto_msgTypes = make([]protoimpl.MessageInfo, 11)
 var file_fsck_proto_goTypes = []any{
-	(*CopiesRequest)(nil), // 0: millrace.v1.CopiesRequest
-	(*CopiesReply)(nil),   // 1: millrace.v1.CopiesReply
-	(*WorkerCopy)(nil),    // 2: millrace.v1.WorkerCopy
-	(*FsckRequest)(nil),   // 3: millrace.v1.FsckRequest
-	(*FsckReply)(nil),     // 4: millrace.v1.FsckReply
-	(*FsckFinding)(nil),   // 5: millrace.v1.FsckFinding
-	(*FsckRange)(nil),     // 6: millrace.v1.FsckRange
-	(*FsckSummary)(nil),   // 7: millrace.v1.FsckSummary
-	(*EncodeRequest)(nil), // 8: millrace.v1.EncodeRequest
-	(*EncodeReply)(nil),   // 9: millrace.v1.EncodeReply
-	nil,                   // 10: millrace.v1.FsckSummary.FoundEntry
+	(*CopiesRequest)(nil), // 0: millrace.v2.CopiesRequest
+	(*CopiesReply)(nil),   // 1: millrace.v2.CopiesReply
+	(*WorkerCopy)(nil),    // 2: millrace.v2.WorkerCopy
+	(*FsckRequest)(nil),   // 3: millrace.v2.FsckRequest
+	(*FsckReply)(nil),     // 4: millrace.v2.FsckReply
+	(*FsckFinding)(nil),   // 5: millrace.v2.FsckFinding
+	(*FsckRange)(nil),     // 6: millrace.v2.FsckRange
+	(*FsckSummary)(nil),   // 7: millrace.v2.FsckSummary
+	(*EncodeRequest)(nil), // 8: millrace.v2.EncodeRequest
+	(*EncodeReply)(nil),   // 9: millrace.v2.EncodeReply
+	nil,                   // 10: millrace.v2.FsckSummary.FoundEntry
 }
 var file_fsck_proto_depIdxs = []int32{
-	2,  // 0: millrace.v1.CopiesReply.workers:type_name -> millrace.v1.WorkerCopy
-	5,  // 1: millrace.v1.FsckReply.finding:type_name -> millrace.v1.FsckFinding
-	7,  // 2: millrace.v1.FsckReply.summary:type_name -> millrace.v1.FsckSummary
-	6,  // 3: millrace.v1.FsckFinding.ranges:type_name -> millrace.v1.FsckRange
-	10, // 4: millrace.v1.FsckSummary.found:type_name -> millrace.v1.FsckSummary.FoundEntry
-	0,  // 5: millrace.v1.FsckService.Copies:input_type -> millrace.v1.CopiesRequest
-	3,  // 6: millrace.v1.FsckService.Fsck:input_type -> millrace.v1.FsckRequest
-	8,  // 7: millrace.v1.FsckService.Encode:input_type -> millrace.v1.EncodeRequest
-	1,  // 8: millrace.v1.FsckService.Copies:output_type -> millrace.v1.CopiesReply
-	4,  // 9: millrace.v1.FsckService.Fsck:output_type -> millrace.v1.FsckReply
-	9,  // 10: millrace.v1.FsckService.Encode:output_type -> millrace.v1.EncodeReply
+	2,  // 0: millrace.v2.CopiesReply.workers:type_name -> millrace.v2.WorkerCopy
+	5,  // 1: millrace.v2.FsckReply.finding:type_name -> millrace.v2.FsckFinding
+	7,  // 2: millrace.v2.FsckReply.summary:type_name -> millrace.v2.FsckSummary
+	6,  // 3: millrace.v2.FsckFinding.ranges:type_name -> millrace.v2.FsckRange
+	10, // 4: millrace.v2.FsckSummary.found:type_name -> millrace.v2.FsckSummary.FoundEntry
+	0,  // 5: millrace.v2.FsckService.Copies:input_type -> millrace.v2.CopiesRequest
+	3,  // 6: millrace.v2.FsckService.Fsck:input_type -> millrace.v2.FsckRequest
+	8,  // 7: millrace.v2.FsckService.Encode:input_type -> millrace.v2.EncodeRequest
+	1,  // 8: millrace.v2.FsckService.Copies:output_type -> millrace.v2.CopiesReply
+	4,  // 9: millrace.v2.FsckService.Fsck:output_type -> millrace.v2.FsckReply
+	9,  // 10: millrace.v2.FsckService.Encode:output_type -> millrace.v2.EncodeReply
 	8,  // [8:11] is the sub-list for method output_type
 	5,  // [5:8] is the sub-list for method input_type
 	5,  // [5:5] is the sub-list for extension type_name

@@ -19,9 +19,9 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	FsckService_Copies_FullMethodName = "/millrace.v1.FsckService/Copies"
-	FsckService_Fsck_FullMethodName   = "/millrace.v1.FsckService/Fsck"
-	FsckService_Encode_FullMethodName = "/millrace.v1.FsckService/Encode"
+	FsckService_Copies_FullMethodName = "/millrace.v2.FsckService/Copies"
+	FsckService_Fsck_FullMethodName   = "/millrace.v2.FsckService/Fsck"
+	FsckService_Encode_FullMethodName = "/millrace.v2.FsckService/Encode"
 )
 
 // FsckServiceClient is the client API for FsckService service.
@@ -190,7 +190,7 @@ type FsckService_EncodeServer = grpc.ServerStreamingServer[EncodeReply]
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
 var FsckService_ServiceDesc = grpc.ServiceDesc{
-	ServiceName: "millrace.v1.FsckService",
+	ServiceName: "millrace.v2.FsckService",
 	HandlerType: (*FsckServiceServer)(nil),
 	Methods: []grpc.MethodDesc{
 		{

@@ -350,8 +350,8 @@ type AnnounceRequest struct {
 	Http          string                 `protobuf:"bytes,3,opt,name=http,proto3" json:"http,omitempty"`
 	Raft          string                 `protobuf:"bytes,4,opt,name=raft,proto3" json:"raft,omitempty"`
 	AppliedIndex  uint64                 `protobuf:"varint,5,opt,name=applied_index,json=appliedIndex,proto3" json:"applied_index,omitempty"`
-	Empty         bool                   `protobuf:"varint,6,opt,name=empty,proto3" json:"empty,omitempty"`                                    // its disk is, and it does not take part yet
-	Build         *Build                 `protobuf:"bytes,7,opt,name=build,proto3" json:"build,omitempty"`                                     // absent: an older one
+	Empty         bool                   `protobuf:"varint,6,opt,name=empty,proto3" json:"empty,omitempty"` // its disk is, and it does not take part yet
+	Build         *Build                 `protobuf:"bytes,7,opt,name=build,proto3" json:"build,omitempty"`
 	Damage        string                 `protobuf:"bytes,8,opt,name=damage,proto3" json:"damage,omitempty"`                                   // why it is being rebuilt; empty if it is not
 	DiskFault     string                 `protobuf:"bytes,9,opt,name=disk_fault,json=diskFault,proto3" json:"disk_fault,omitempty"`            // its disk hangs, fails or is nearly full; empty if all is well
 	DiskSeverity  uint32                 `protobuf:"varint,10,opt,name=disk_severity,json=diskSeverity,proto3" json:"disk_severity,omitempty"` // of that fault: the least one leads
@@ -471,11 +471,8 @@ type AnnounceReply struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Member bool                   `protobuf:"varint,1,opt,name=member,proto3" json:"member,omitempty"` // the group counts on it
 	// versions are those of the masters' programs, by ID, so that every master
-	// can tell them. Older builds do not say theirs.
-	Versions map[string]string `protobuf:"bytes,2,rep,name=versions,proto3" json:"versions,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	// builds are what the masters announced last, by ID, also those that are away.
-	// Empty: the leader is an older one.
-	Builds         map[string]*Build `protobuf:"bytes,3,rep,name=builds,proto3" json:"builds,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	// can tell them.
+	Versions       map[string]string `protobuf:"bytes,2,rep,name=versions,proto3" json:"versions,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	UfsTroubles    []*UFSTrouble     `protobuf:"bytes,30,rep,name=ufs_troubles,json=ufsTroubles,proto3" json:"ufs_troubles,omitempty"` // of the leader, which asks the under-stores
 	Security       []*MemberSecurity `protobuf:"bytes,90,rep,name=security,proto3" json:"security,omitempty"`                          // of all masters
 	Native         *NativeHealth     `protobuf:"bytes,100,opt,name=native,proto3" json:"native,omitempty"`
@@ -526,13 +523,6 @@ func (x *AnnounceReply) GetMember() bool {
 func (x *AnnounceReply) GetVersions() map[string]string {
 	if x != nil {
 		return x.Versions
-	}
-	return nil
-}
-
-func (x *AnnounceReply) GetBuilds() map[string]*Build {
-	if x != nil {
-		return x.Builds
 	}
 	return nil
 }
@@ -620,11 +610,11 @@ type LeaderReply struct {
 	Id        string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`                                // empty: none is known
 	Address   string                 `protobuf:"bytes,2,opt,name=address,proto3" json:"address,omitempty"`                      // gRPC
 	Leads     bool                   `protobuf:"varint,3,opt,name=leads,proto3" json:"leads,omitempty"`                         // the asked master leads itself, and serves
-	ClusterId string                 `protobuf:"bytes,4,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"` // empty: it has none yet, or is an older one
+	ClusterId string                 `protobuf:"bytes,4,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"` // empty: it has none yet
 	// generation grows each time that the cluster's group is bootstrapped again, from a
 	// backup or a survivor. 0: it never was.
 	Generation uint64 `protobuf:"varint,5,opt,name=generation,proto3" json:"generation,omitempty"`
-	// The ID and the Raft address of the asked master. Empty: it is an older one.
+	// The ID and the Raft address of the asked master.
 	OwnId         string `protobuf:"bytes,6,opt,name=own_id,json=ownId,proto3" json:"own_id,omitempty"`
 	OwnRaft       string `protobuf:"bytes,7,opt,name=own_raft,json=ownRaft,proto3" json:"own_raft,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -758,7 +748,7 @@ type GroupMember struct {
 	// catches up and has no vote yet), "waiting" (to be added)
 	State         string `protobuf:"bytes,4,opt,name=state,proto3" json:"state,omitempty"`
 	AppliedIndex  uint64 `protobuf:"varint,5,opt,name=applied_index,json=appliedIndex,proto3" json:"applied_index,omitempty"`
-	Version       string `protobuf:"bytes,6,opt,name=version,proto3" json:"version,omitempty"` // of its program; empty: it does not say, as older ones
+	Version       string `protobuf:"bytes,6,opt,name=version,proto3" json:"version,omitempty"` // of its program
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1279,7 +1269,7 @@ var File_group_proto protoreflect.FileDescriptor
 
 const file_group_proto_rawDesc = "" +
 	"\n" +
-	"\vgroup.proto\x12\vmillrace.v1\x1a\faccess.proto\x1a\fcommon.proto\x1a\fhealth.proto\"?\n" +
+	"\vgroup.proto\x12\vmillrace.v2\x1a\faccess.proto\x1a\fcommon.proto\x1a\fhealth.proto\"?\n" +
 	"\x11CheckStateRequest\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\x04R\x05index\x12\x14\n" +
 	"\x05scrub\x18\x02 \x01(\bR\x05scrub\"W\n" +
@@ -1307,29 +1297,25 @@ const file_group_proto_rawDesc = "" +
 	"\x04raft\x18\x04 \x01(\tR\x04raft\x12#\n" +
 	"\rapplied_index\x18\x05 \x01(\x04R\fappliedIndex\x12\x14\n" +
 	"\x05empty\x18\x06 \x01(\bR\x05empty\x12(\n" +
-	"\x05build\x18\a \x01(\v2\x12.millrace.v1.BuildR\x05build\x12\x16\n" +
+	"\x05build\x18\a \x01(\v2\x12.millrace.v2.BuildR\x05build\x12\x16\n" +
 	"\x06damage\x18\b \x01(\tR\x06damage\x12\x1d\n" +
 	"\n" +
 	"disk_fault\x18\t \x01(\tR\tdiskFault\x12#\n" +
 	"\rdisk_severity\x18\n" +
 	" \x01(\rR\fdiskSeverity\x127\n" +
-	"\bsecurity\x18Z \x01(\v2\x1b.millrace.v1.MemberSecurityR\bsecurity\"\xaa\x06\n" +
+	"\bsecurity\x18Z \x01(\v2\x1b.millrace.v2.MemberSecurityR\bsecurity\"\x9b\x05\n" +
 	"\rAnnounceReply\x12\x16\n" +
 	"\x06member\x18\x01 \x01(\bR\x06member\x12D\n" +
-	"\bversions\x18\x02 \x03(\v2(.millrace.v1.AnnounceReply.VersionsEntryR\bversions\x12>\n" +
-	"\x06builds\x18\x03 \x03(\v2&.millrace.v1.AnnounceReply.BuildsEntryR\x06builds\x12:\n" +
-	"\fufs_troubles\x18\x1e \x03(\v2\x17.millrace.v1.UFSTroubleR\vufsTroubles\x127\n" +
-	"\bsecurity\x18Z \x03(\v2\x1b.millrace.v1.MemberSecurityR\bsecurity\x121\n" +
-	"\x06native\x18d \x01(\v2\x19.millrace.v1.NativeHealthR\x06native\x12\x1b\n" +
+	"\bversions\x18\x02 \x03(\v2(.millrace.v2.AnnounceReply.VersionsEntryR\bversions\x12:\n" +
+	"\fufs_troubles\x18\x1e \x03(\v2\x17.millrace.v2.UFSTroubleR\vufsTroubles\x127\n" +
+	"\bsecurity\x18Z \x03(\v2\x1b.millrace.v2.MemberSecurityR\bsecurity\x121\n" +
+	"\x06native\x18d \x01(\v2\x19.millrace.v2.NativeHealthR\x06native\x12\x1b\n" +
 	"\told_image\x18\x04 \x01(\tR\boldImage\x12W\n" +
-	"\x0fdamaged_masters\x18\x05 \x03(\v2..millrace.v1.AnnounceReply.DamagedMastersEntryR\x0edamagedMasters\x12N\n" +
-	"\fmaster_disks\x18\x06 \x03(\v2+.millrace.v1.AnnounceReply.MasterDisksEntryR\vmasterDisks\x1a;\n" +
+	"\x0fdamaged_masters\x18\x05 \x03(\v2..millrace.v2.AnnounceReply.DamagedMastersEntryR\x0edamagedMasters\x12N\n" +
+	"\fmaster_disks\x18\x06 \x03(\v2+.millrace.v2.AnnounceReply.MasterDisksEntryR\vmasterDisks\x1a;\n" +
 	"\rVersionsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1aM\n" +
-	"\vBuildsEntry\x12\x10\n" +
-	"\x03key\x18\x01 \x01(\tR\x03key\x12(\n" +
-	"\x05value\x18\x02 \x01(\v2\x12.millrace.v1.BuildR\x05value:\x028\x01\x1aA\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1aA\n" +
 	"\x13DamagedMastersEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a>\n" +
@@ -1357,7 +1343,7 @@ const file_group_proto_rawDesc = "" +
 	"\rapplied_index\x18\x05 \x01(\x04R\fappliedIndex\x12\x18\n" +
 	"\aversion\x18\x06 \x01(\tR\aversion\"F\n" +
 	"\x10ListMastersReply\x122\n" +
-	"\amasters\x18\x01 \x03(\v2\x18.millrace.v1.GroupMemberR\amasters\"\"\n" +
+	"\amasters\x18\x01 \x03(\v2\x18.millrace.v2.GroupMemberR\amasters\"\"\n" +
 	"\x10AddMasterRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\"\x10\n" +
 	"\x0eAddMasterReply\"%\n" +
@@ -1370,7 +1356,7 @@ const file_group_proto_rawDesc = "" +
 	"\rBackupRequest\"K\n" +
 	"\vBackupReply\x12\x12\n" +
 	"\x04data\x18\x01 \x01(\fR\x04data\x12(\n" +
-	"\x03end\x18\x02 \x01(\v2\x16.millrace.v1.BackupEndR\x03end\"\x8d\x01\n" +
+	"\x03end\x18\x02 \x01(\v2\x16.millrace.v2.BackupEndR\x03end\"\x8d\x01\n" +
 	"\tBackupEnd\x12\x16\n" +
 	"\x06sha256\x18\x01 \x01(\fR\x06sha256\x12\x1d\n" +
 	"\n" +
@@ -1378,18 +1364,18 @@ const file_group_proto_rawDesc = "" +
 	"\rapplied_index\x18\x03 \x01(\x04R\fappliedIndex\x12$\n" +
 	"\x0elost_job_files\x18\x04 \x01(\rR\flostJobFiles2\xe1\x04\n" +
 	"\fGroupService\x12;\n" +
-	"\x05Found\x12\x19.millrace.v1.FoundRequest\x1a\x17.millrace.v1.FoundReply\x12D\n" +
-	"\bAnnounce\x12\x1c.millrace.v1.AnnounceRequest\x1a\x1a.millrace.v1.AnnounceReply\x12>\n" +
-	"\x06Leader\x12\x1a.millrace.v1.LeaderRequest\x1a\x18.millrace.v1.LeaderReply\x12M\n" +
-	"\vListMasters\x12\x1f.millrace.v1.ListMastersRequest\x1a\x1d.millrace.v1.ListMastersReply\x12G\n" +
-	"\tAddMaster\x12\x1d.millrace.v1.AddMasterRequest\x1a\x1b.millrace.v1.AddMasterReply\x12P\n" +
-	"\fRemoveMaster\x12 .millrace.v1.RemoveMasterRequest\x1a\x1e.millrace.v1.RemoveMasterReply\x12b\n" +
-	"\x12TransferLeadership\x12&.millrace.v1.TransferLeadershipRequest\x1a$.millrace.v1.TransferLeadershipReply\x12@\n" +
-	"\x06Backup\x12\x1a.millrace.v1.BackupRequest\x1a\x18.millrace.v1.BackupReply0\x012\xad\x01\n" +
+	"\x05Found\x12\x19.millrace.v2.FoundRequest\x1a\x17.millrace.v2.FoundReply\x12D\n" +
+	"\bAnnounce\x12\x1c.millrace.v2.AnnounceRequest\x1a\x1a.millrace.v2.AnnounceReply\x12>\n" +
+	"\x06Leader\x12\x1a.millrace.v2.LeaderRequest\x1a\x18.millrace.v2.LeaderReply\x12M\n" +
+	"\vListMasters\x12\x1f.millrace.v2.ListMastersRequest\x1a\x1d.millrace.v2.ListMastersReply\x12G\n" +
+	"\tAddMaster\x12\x1d.millrace.v2.AddMasterRequest\x1a\x1b.millrace.v2.AddMasterReply\x12P\n" +
+	"\fRemoveMaster\x12 .millrace.v2.RemoveMasterRequest\x1a\x1e.millrace.v2.RemoveMasterReply\x12b\n" +
+	"\x12TransferLeadership\x12&.millrace.v2.TransferLeadershipRequest\x1a$.millrace.v2.TransferLeadershipReply\x12@\n" +
+	"\x06Backup\x12\x1a.millrace.v2.BackupRequest\x1a\x18.millrace.v2.BackupReply0\x012\xad\x01\n" +
 	"\x10IntegrityService\x12J\n" +
 	"\n" +
-	"CheckState\x12\x1e.millrace.v1.CheckStateRequest\x1a\x1c.millrace.v1.CheckStateReply\x12M\n" +
-	"\vRejectState\x12\x1f.millrace.v1.RejectStateRequest\x1a\x1d.millrace.v1.RejectStateReplyB\x0eZ\fmillrace/apib\x06proto3"
+	"CheckState\x12\x1e.millrace.v2.CheckStateRequest\x1a\x1c.millrace.v2.CheckStateReply\x12M\n" +
+	"\vRejectState\x12\x1f.millrace.v2.RejectStateRequest\x1a\x1d.millrace.v2.RejectStateReplyB\x0eZ\fmillrace/apib\x06proto3"
 
 var (
 	file_group_proto_rawDescOnce sync.Once
@@ -1403,77 +1389,74 @@ func file_group_proto_rawDescGZIP() []byte {
 	return file_group_proto_rawDescData
 }
 
-var file_group_proto_msgTypes = make([]protoimpl.MessageInfo, 26)
+var file_group_proto_msgTypes = make([]protoimpl.MessageInfo, 25)
 var file_group_proto_goTypes = []any{
-	(*CheckStateRequest)(nil),         // 0: millrace.v1.CheckStateRequest
-	(*CheckStateReply)(nil),           // 1: millrace.v1.CheckStateReply
-	(*RejectStateRequest)(nil),        // 2: millrace.v1.RejectStateRequest
-	(*RejectStateReply)(nil),          // 3: millrace.v1.RejectStateReply
-	(*FoundRequest)(nil),              // 4: millrace.v1.FoundRequest
-	(*FoundReply)(nil),                // 5: millrace.v1.FoundReply
-	(*AnnounceRequest)(nil),           // 6: millrace.v1.AnnounceRequest
-	(*AnnounceReply)(nil),             // 7: millrace.v1.AnnounceReply
-	(*LeaderRequest)(nil),             // 8: millrace.v1.LeaderRequest
-	(*LeaderReply)(nil),               // 9: millrace.v1.LeaderReply
-	(*ListMastersRequest)(nil),        // 10: millrace.v1.ListMastersRequest
-	(*GroupMember)(nil),               // 11: millrace.v1.GroupMember
-	(*ListMastersReply)(nil),          // 12: millrace.v1.ListMastersReply
-	(*AddMasterRequest)(nil),          // 13: millrace.v1.AddMasterRequest
-	(*AddMasterReply)(nil),            // 14: millrace.v1.AddMasterReply
-	(*RemoveMasterRequest)(nil),       // 15: millrace.v1.RemoveMasterRequest
-	(*RemoveMasterReply)(nil),         // 16: millrace.v1.RemoveMasterReply
-	(*TransferLeadershipRequest)(nil), // 17: millrace.v1.TransferLeadershipRequest
-	(*TransferLeadershipReply)(nil),   // 18: millrace.v1.TransferLeadershipReply
-	(*BackupRequest)(nil),             // 19: millrace.v1.BackupRequest
-	(*BackupReply)(nil),               // 20: millrace.v1.BackupReply
-	(*BackupEnd)(nil),                 // 21: millrace.v1.BackupEnd
-	nil,                               // 22: millrace.v1.AnnounceReply.VersionsEntry
-	nil,                               // 23: millrace.v1.AnnounceReply.BuildsEntry
-	nil,                               // 24: millrace.v1.AnnounceReply.DamagedMastersEntry
-	nil,                               // 25: millrace.v1.AnnounceReply.MasterDisksEntry
-	(*Build)(nil),                     // 26: millrace.v1.Build
-	(*MemberSecurity)(nil),            // 27: millrace.v1.MemberSecurity
-	(*UFSTrouble)(nil),                // 28: millrace.v1.UFSTrouble
-	(*NativeHealth)(nil),              // 29: millrace.v1.NativeHealth
+	(*CheckStateRequest)(nil),         // 0: millrace.v2.CheckStateRequest
+	(*CheckStateReply)(nil),           // 1: millrace.v2.CheckStateReply
+	(*RejectStateRequest)(nil),        // 2: millrace.v2.RejectStateRequest
+	(*RejectStateReply)(nil),          // 3: millrace.v2.RejectStateReply
+	(*FoundRequest)(nil),              // 4: millrace.v2.FoundRequest
+	(*FoundReply)(nil),                // 5: millrace.v2.FoundReply
+	(*AnnounceRequest)(nil),           // 6: millrace.v2.AnnounceRequest
+	(*AnnounceReply)(nil),             // 7: millrace.v2.AnnounceReply
+	(*LeaderRequest)(nil),             // 8: millrace.v2.LeaderRequest
+	(*LeaderReply)(nil),               // 9: millrace.v2.LeaderReply
+	(*ListMastersRequest)(nil),        // 10: millrace.v2.ListMastersRequest
+	(*GroupMember)(nil),               // 11: millrace.v2.GroupMember
+	(*ListMastersReply)(nil),          // 12: millrace.v2.ListMastersReply
+	(*AddMasterRequest)(nil),          // 13: millrace.v2.AddMasterRequest
+	(*AddMasterReply)(nil),            // 14: millrace.v2.AddMasterReply
+	(*RemoveMasterRequest)(nil),       // 15: millrace.v2.RemoveMasterRequest
+	(*RemoveMasterReply)(nil),         // 16: millrace.v2.RemoveMasterReply
+	(*TransferLeadershipRequest)(nil), // 17: millrace.v2.TransferLeadershipRequest
+	(*TransferLeadershipReply)(nil),   // 18: millrace.v2.TransferLeadershipReply
+	(*BackupRequest)(nil),             // 19: millrace.v2.BackupRequest
+	(*BackupReply)(nil),               // 20: millrace.v2.BackupReply
+	(*BackupEnd)(nil),                 // 21: millrace.v2.BackupEnd
+	nil,                               // 22: millrace.v2.AnnounceReply.VersionsEntry
+	nil,                               // 23: millrace.v2.AnnounceReply.DamagedMastersEntry
+	nil,                               // 24: millrace.v2.AnnounceReply.MasterDisksEntry
+	(*Build)(nil),                     // 25: millrace.v2.Build
+	(*MemberSecurity)(nil),            // 26: millrace.v2.MemberSecurity
+	(*UFSTrouble)(nil),                // 27: millrace.v2.UFSTrouble
+	(*NativeHealth)(nil),              // 28: millrace.v2.NativeHealth
 }
 var file_group_proto_depIdxs = []int32{
-	26, // 0: millrace.v1.AnnounceRequest.build:type_name -> millrace.v1.Build
-	27, // 1: millrace.v1.AnnounceRequest.security:type_name -> millrace.v1.MemberSecurity
-	22, // 2: millrace.v1.AnnounceReply.versions:type_name -> millrace.v1.AnnounceReply.VersionsEntry
-	23, // 3: millrace.v1.AnnounceReply.builds:type_name -> millrace.v1.AnnounceReply.BuildsEntry
-	28, // 4: millrace.v1.AnnounceReply.ufs_troubles:type_name -> millrace.v1.UFSTrouble
-	27, // 5: millrace.v1.AnnounceReply.security:type_name -> millrace.v1.MemberSecurity
-	29, // 6: millrace.v1.AnnounceReply.native:type_name -> millrace.v1.NativeHealth
-	24, // 7: millrace.v1.AnnounceReply.damaged_masters:type_name -> millrace.v1.AnnounceReply.DamagedMastersEntry
-	25, // 8: millrace.v1.AnnounceReply.master_disks:type_name -> millrace.v1.AnnounceReply.MasterDisksEntry
-	11, // 9: millrace.v1.ListMastersReply.masters:type_name -> millrace.v1.GroupMember
-	21, // 10: millrace.v1.BackupReply.end:type_name -> millrace.v1.BackupEnd
-	26, // 11: millrace.v1.AnnounceReply.BuildsEntry.value:type_name -> millrace.v1.Build
-	4,  // 12: millrace.v1.GroupService.Found:input_type -> millrace.v1.FoundRequest
-	6,  // 13: millrace.v1.GroupService.Announce:input_type -> millrace.v1.AnnounceRequest
-	8,  // 14: millrace.v1.GroupService.Leader:input_type -> millrace.v1.LeaderRequest
-	10, // 15: millrace.v1.GroupService.ListMasters:input_type -> millrace.v1.ListMastersRequest
-	13, // 16: millrace.v1.GroupService.AddMaster:input_type -> millrace.v1.AddMasterRequest
-	15, // 17: millrace.v1.GroupService.RemoveMaster:input_type -> millrace.v1.RemoveMasterRequest
-	17, // 18: millrace.v1.GroupService.TransferLeadership:input_type -> millrace.v1.TransferLeadershipRequest
-	19, // 19: millrace.v1.GroupService.Backup:input_type -> millrace.v1.BackupRequest
-	0,  // 20: millrace.v1.IntegrityService.CheckState:input_type -> millrace.v1.CheckStateRequest
-	2,  // 21: millrace.v1.IntegrityService.RejectState:input_type -> millrace.v1.RejectStateRequest
-	5,  // 22: millrace.v1.GroupService.Found:output_type -> millrace.v1.FoundReply
-	7,  // 23: millrace.v1.GroupService.Announce:output_type -> millrace.v1.AnnounceReply
-	9,  // 24: millrace.v1.GroupService.Leader:output_type -> millrace.v1.LeaderReply
-	12, // 25: millrace.v1.GroupService.ListMasters:output_type -> millrace.v1.ListMastersReply
-	14, // 26: millrace.v1.GroupService.AddMaster:output_type -> millrace.v1.AddMasterReply
-	16, // 27: millrace.v1.GroupService.RemoveMaster:output_type -> millrace.v1.RemoveMasterReply
-	18, // 28: millrace.v1.GroupService.TransferLeadership:output_type -> millrace.v1.TransferLeadershipReply
-	20, // 29: millrace.v1.GroupService.Backup:output_type -> millrace.v1.BackupReply
-	1,  // 30: millrace.v1.IntegrityService.CheckState:output_type -> millrace.v1.CheckStateReply
-	3,  // 31: millrace.v1.IntegrityService.RejectState:output_type -> millrace.v1.RejectStateReply
-	22, // [22:32] is the sub-list for method output_type
-	12, // [12:22] is the sub-list for method input_type
-	12, // [12:12] is the sub-list for extension type_name
-	12, // [12:12] is the sub-list for extension extendee
-	0,  // [0:12] is the sub-list for field type_name
+	25, // 0: millrace.v2.AnnounceRequest.build:type_name -> millrace.v2.Build
+	26, // 1: millrace.v2.AnnounceRequest.security:type_name -> millrace.v2.MemberSecurity
+	22, // 2: millrace.v2.AnnounceReply.versions:type_name -> millrace.v2.AnnounceReply.VersionsEntry
+	27, // 3: millrace.v2.AnnounceReply.ufs_troubles:type_name -> millrace.v2.UFSTrouble
+	26, // 4: millrace.v2.AnnounceReply.security:type_name -> millrace.v2.MemberSecurity
+	28, // 5: millrace.v2.AnnounceReply.native:type_name -> millrace.v2.NativeHealth
+	23, // 6: millrace.v2.AnnounceReply.damaged_masters:type_name -> millrace.v2.AnnounceReply.DamagedMastersEntry
+	24, // 7: millrace.v2.AnnounceReply.master_disks:type_name -> millrace.v2.AnnounceReply.MasterDisksEntry
+	11, // 8: millrace.v2.ListMastersReply.masters:type_name -> millrace.v2.GroupMember
+	21, // 9: millrace.v2.BackupReply.end:type_name -> millrace.v2.BackupEnd
+	4,  // 10: millrace.v2.GroupService.Found:input_type -> millrace.v2.FoundRequest
+	6,  // 11: millrace.v2.GroupService.Announce:input_type -> millrace.v2.AnnounceRequest
+	8,  // 12: millrace.v2.GroupService.Leader:input_type -> millrace.v2.LeaderRequest
+	10, // 13: millrace.v2.GroupService.ListMasters:input_type -> millrace.v2.ListMastersRequest
+	13, // 14: millrace.v2.GroupService.AddMaster:input_type -> millrace.v2.AddMasterRequest
+	15, // 15: millrace.v2.GroupService.RemoveMaster:input_type -> millrace.v2.RemoveMasterRequest
+	17, // 16: millrace.v2.GroupService.TransferLeadership:input_type -> millrace.v2.TransferLeadershipRequest
+	19, // 17: millrace.v2.GroupService.Backup:input_type -> millrace.v2.BackupRequest
+	0,  // 18: millrace.v2.IntegrityService.CheckState:input_type -> millrace.v2.CheckStateRequest
+	2,  // 19: millrace.v2.IntegrityService.RejectState:input_type -> millrace.v2.RejectStateRequest
+	5,  // 20: millrace.v2.GroupService.Found:output_type -> millrace.v2.FoundReply
+	7,  // 21: millrace.v2.GroupService.Announce:output_type -> millrace.v2.AnnounceReply
+	9,  // 22: millrace.v2.GroupService.Leader:output_type -> millrace.v2.LeaderReply
+	12, // 23: millrace.v2.GroupService.ListMasters:output_type -> millrace.v2.ListMastersReply
+	14, // 24: millrace.v2.GroupService.AddMaster:output_type -> millrace.v2.AddMasterReply
+	16, // 25: millrace.v2.GroupService.RemoveMaster:output_type -> millrace.v2.RemoveMasterReply
+	18, // 26: millrace.v2.GroupService.TransferLeadership:output_type -> millrace.v2.TransferLeadershipReply
+	20, // 27: millrace.v2.GroupService.Backup:output_type -> millrace.v2.BackupReply
+	1,  // 28: millrace.v2.IntegrityService.CheckState:output_type -> millrace.v2.CheckStateReply
+	3,  // 29: millrace.v2.IntegrityService.RejectState:output_type -> millrace.v2.RejectStateReply
+	20, // [20:30] is the sub-list for method output_type
+	10, // [10:20] is the sub-list for method input_type
+	10, // [10:10] is the sub-list for extension type_name
+	10, // [10:10] is the sub-list for extension extendee
+	0,  // [0:10] is the sub-list for field type_name
 }
 
 func init() { file_group_proto_init() }
@@ -1490,7 +1473,7 @@ func file_group_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_group_proto_rawDesc), len(file_group_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   26,
+			NumMessages:   25,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

@@ -19,14 +19,14 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	GroupService_Found_FullMethodName              = "/millrace.v1.GroupService/Found"
-	GroupService_Announce_FullMethodName           = "/millrace.v1.GroupService/Announce"
-	GroupService_Leader_FullMethodName             = "/millrace.v1.GroupService/Leader"
-	GroupService_ListMasters_FullMethodName        = "/millrace.v1.GroupService/ListMasters"
-	GroupService_AddMaster_FullMethodName          = "/millrace.v1.GroupService/AddMaster"
-	GroupService_RemoveMaster_FullMethodName       = "/millrace.v1.GroupService/RemoveMaster"
-	GroupService_TransferLeadership_FullMethodName = "/millrace.v1.GroupService/TransferLeadership"
-	GroupService_Backup_FullMethodName             = "/millrace.v1.GroupService/Backup"
+	GroupService_Found_FullMethodName              = "/millrace.v2.GroupService/Found"
+	GroupService_Announce_FullMethodName           = "/millrace.v2.GroupService/Announce"
+	GroupService_Leader_FullMethodName             = "/millrace.v2.GroupService/Leader"
+	GroupService_ListMasters_FullMethodName        = "/millrace.v2.GroupService/ListMasters"
+	GroupService_AddMaster_FullMethodName          = "/millrace.v2.GroupService/AddMaster"
+	GroupService_RemoveMaster_FullMethodName       = "/millrace.v2.GroupService/RemoveMaster"
+	GroupService_TransferLeadership_FullMethodName = "/millrace.v2.GroupService/TransferLeadership"
+	GroupService_Backup_FullMethodName             = "/millrace.v2.GroupService/Backup"
 )
 
 // GroupServiceClient is the client API for GroupService service.
@@ -382,7 +382,7 @@ type GroupService_BackupServer = grpc.ServerStreamingServer[BackupReply]
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
 var GroupService_ServiceDesc = grpc.ServiceDesc{
-	ServiceName: "millrace.v1.GroupService",
+	ServiceName: "millrace.v2.GroupService",
 	HandlerType: (*GroupServiceServer)(nil),
 	Methods: []grpc.MethodDesc{
 		{
@@ -425,8 +425,8 @@ var GroupService_ServiceDesc = grpc.ServiceDesc{
 }
 
 const (
-	IntegrityService_CheckState_FullMethodName  = "/millrace.v1.IntegrityService/CheckState"
-	IntegrityService_RejectState_FullMethodName = "/millrace.v1.IntegrityService/RejectState"
+	IntegrityService_CheckState_FullMethodName  = "/millrace.v2.IntegrityService/CheckState"
+	IntegrityService_RejectState_FullMethodName = "/millrace.v2.IntegrityService/RejectState"
 )
 
 // IntegrityServiceClient is the client API for IntegrityService service.
@@ -560,7 +560,7 @@ func _IntegrityService_RejectState_Handler(srv interface{}, ctx context.Context,
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
 var IntegrityService_ServiceDesc = grpc.ServiceDesc{
-	ServiceName: "millrace.v1.IntegrityService",
+	ServiceName: "millrace.v2.IntegrityService",
 	HandlerType: (*IntegrityServiceServer)(nil),
 	Methods: []grpc.MethodDesc{
 		{

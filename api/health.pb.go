@@ -548,12 +548,12 @@ var File_health_proto protoreflect.FileDescriptor
 
 const file_health_proto_rawDesc = "" +
 	"\n" +
-	"\fhealth.proto\x12\vmillrace.v1\"\x8d\x03\n" +
+	"\fhealth.proto\x12\vmillrace.v2\"\x8d\x03\n" +
 	"\fNativeHealth\x12\x1f\n" +
 	"\vsurveyed_ms\x18\x01 \x01(\x03R\n" +
 	"surveyedMs\x123\n" +
-	"\avolumes\x18\x02 \x03(\v2\x19.millrace.v1.VolumeHealthR\avolumes\x125\n" +
-	"\aworkers\x18\x03 \x03(\v2\x1b.millrace.v1.WorkerReplicasR\aworkers\x12%\n" +
+	"\avolumes\x18\x02 \x03(\v2\x19.millrace.v2.VolumeHealthR\avolumes\x125\n" +
+	"\aworkers\x18\x03 \x03(\v2\x1b.millrace.v2.WorkerReplicasR\aworkers\x12%\n" +
 	"\x0erepaired_bytes\x18\x04 \x01(\x03R\rrepairedBytes\x12'\n" +
 	"\x0fcompacted_bytes\x18\x05 \x01(\x03R\x0ecompactedBytes\x12%\n" +
 	"\x0escrubbed_bytes\x18\x06 \x01(\x03R\rscrubbedBytes\x12)\n" +
@@ -575,7 +575,7 @@ const file_health_proto_rawDesc = "" +
 	" \x01(\x03R\x10unavailableBytes\x12\x1d\n" +
 	"\n" +
 	"last_error\x18\v \x01(\tR\tlastError\x12.\n" +
-	"\abacklog\x18\f \x01(\v2\x14.millrace.v1.BacklogR\abacklog\x12)\n" +
+	"\abacklog\x18\f \x01(\v2\x14.millrace.v2.BacklogR\abacklog\x12)\n" +
 	"\x10encoded_segments\x18\r \x01(\x03R\x0fencodedSegments\x12#\n" +
 	"\rencoded_bytes\x18\x0e \x01(\x03R\fencodedBytes\x12\x1f\n" +
 	"\vsaved_bytes\x18\x0f \x01(\x03R\n" +
@@ -623,15 +623,15 @@ func file_health_proto_rawDescGZIP() []byte {
 
 var file_health_proto_msgTypes = make([]protoimpl.MessageInfo, 4)
 var file_health_proto_goTypes = []any{
-	(*NativeHealth)(nil),   // 0: millrace.v1.NativeHealth
-	(*VolumeHealth)(nil),   // 1: millrace.v1.VolumeHealth
-	(*Backlog)(nil),        // 2: millrace.v1.Backlog
-	(*WorkerReplicas)(nil), // 3: millrace.v1.WorkerReplicas
+	(*NativeHealth)(nil),   // 0: millrace.v2.NativeHealth
+	(*VolumeHealth)(nil),   // 1: millrace.v2.VolumeHealth
+	(*Backlog)(nil),        // 2: millrace.v2.Backlog
+	(*WorkerReplicas)(nil), // 3: millrace.v2.WorkerReplicas
 }
 var file_health_proto_depIdxs = []int32{
-	1, // 0: millrace.v1.NativeHealth.volumes:type_name -> millrace.v1.VolumeHealth
-	3, // 1: millrace.v1.NativeHealth.workers:type_name -> millrace.v1.WorkerReplicas
-	2, // 2: millrace.v1.VolumeHealth.backlog:type_name -> millrace.v1.Backlog
+	1, // 0: millrace.v2.NativeHealth.volumes:type_name -> millrace.v2.VolumeHealth
+	3, // 1: millrace.v2.NativeHealth.workers:type_name -> millrace.v2.WorkerReplicas
+	2, // 2: millrace.v2.VolumeHealth.backlog:type_name -> millrace.v2.Backlog
 	3, // [3:3] is the sub-list for method output_type
 	3, // [3:3] is the sub-list for method input_type
 	3, // [3:3] is the sub-list for extension type_name

@@ -1265,58 +1265,6 @@ func (x *RemoveScheduleReply) GetLastJob() string {
 	return ""
 }
 
-type SubmitLoadRequest struct {
-	state          protoimpl.MessageState `protogen:"open.v1"`
-	Paths          [][]byte               `protobuf:"bytes,1,rep,name=paths,proto3" json:"paths,omitempty"`
-	IdempotencyKey string                 `protobuf:"bytes,2,opt,name=idempotency_key,json=idempotencyKey,proto3" json:"idempotency_key,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
-}
-
-func (x *SubmitLoadRequest) Reset() {
-	*x = SubmitLoadRequest{}
-	mi := &file_job_proto_msgTypes[19]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *SubmitLoadRequest) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*SubmitLoadRequest) ProtoMessage() {}
-
-func (x *SubmitLoadRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_job_proto_msgTypes[19]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use SubmitLoadRequest.ProtoReflect.Descriptor instead.
-func (*SubmitLoadRequest) Descriptor() ([]byte, []int) {
-	return file_job_proto_rawDescGZIP(), []int{19}
-}
-
-func (x *SubmitLoadRequest) GetPaths() [][]byte {
-	if x != nil {
-		return x.Paths
-	}
-	return nil
-}
-
-func (x *SubmitLoadRequest) GetIdempotencyKey() string {
-	if x != nil {
-		return x.IdempotencyKey
-	}
-	return ""
-}
-
 type SubmitLoadReply struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -1326,7 +1274,7 @@ type SubmitLoadReply struct {
 
 func (x *SubmitLoadReply) Reset() {
 	*x = SubmitLoadReply{}
-	mi := &file_job_proto_msgTypes[20]
+	mi := &file_job_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1338,7 +1286,7 @@ func (x *SubmitLoadReply) String() string {
 func (*SubmitLoadReply) ProtoMessage() {}
 
 func (x *SubmitLoadReply) ProtoReflect() protoreflect.Message {
-	mi := &file_job_proto_msgTypes[20]
+	mi := &file_job_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1351,7 +1299,7 @@ func (x *SubmitLoadReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SubmitLoadReply.ProtoReflect.Descriptor instead.
 func (*SubmitLoadReply) Descriptor() ([]byte, []int) {
-	return file_job_proto_rawDescGZIP(), []int{20}
+	return file_job_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *SubmitLoadReply) GetId() string {
@@ -1370,7 +1318,7 @@ type GetJobRequest struct {
 
 func (x *GetJobRequest) Reset() {
 	*x = GetJobRequest{}
-	mi := &file_job_proto_msgTypes[21]
+	mi := &file_job_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1382,7 +1330,7 @@ func (x *GetJobRequest) String() string {
 func (*GetJobRequest) ProtoMessage() {}
 
 func (x *GetJobRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_job_proto_msgTypes[21]
+	mi := &file_job_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1395,7 +1343,7 @@ func (x *GetJobRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetJobRequest.ProtoReflect.Descriptor instead.
 func (*GetJobRequest) Descriptor() ([]byte, []int) {
-	return file_job_proto_rawDescGZIP(), []int{21}
+	return file_job_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *GetJobRequest) GetId() string {
@@ -1413,7 +1361,7 @@ type ListJobsRequest struct {
 
 func (x *ListJobsRequest) Reset() {
 	*x = ListJobsRequest{}
-	mi := &file_job_proto_msgTypes[22]
+	mi := &file_job_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1425,7 +1373,7 @@ func (x *ListJobsRequest) String() string {
 func (*ListJobsRequest) ProtoMessage() {}
 
 func (x *ListJobsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_job_proto_msgTypes[22]
+	mi := &file_job_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1438,7 +1386,7 @@ func (x *ListJobsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListJobsRequest.ProtoReflect.Descriptor instead.
 func (*ListJobsRequest) Descriptor() ([]byte, []int) {
-	return file_job_proto_rawDescGZIP(), []int{22}
+	return file_job_proto_rawDescGZIP(), []int{21}
 }
 
 type ListJobsReply struct {
@@ -1450,7 +1398,7 @@ type ListJobsReply struct {
 
 func (x *ListJobsReply) Reset() {
 	*x = ListJobsReply{}
-	mi := &file_job_proto_msgTypes[23]
+	mi := &file_job_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1462,7 +1410,7 @@ func (x *ListJobsReply) String() string {
 func (*ListJobsReply) ProtoMessage() {}
 
 func (x *ListJobsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_job_proto_msgTypes[23]
+	mi := &file_job_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1475,7 +1423,7 @@ func (x *ListJobsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListJobsReply.ProtoReflect.Descriptor instead.
 func (*ListJobsReply) Descriptor() ([]byte, []int) {
-	return file_job_proto_rawDescGZIP(), []int{23}
+	return file_job_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *ListJobsReply) GetJobs() []*Job {
@@ -1494,7 +1442,7 @@ type WatchJobRequest struct {
 
 func (x *WatchJobRequest) Reset() {
 	*x = WatchJobRequest{}
-	mi := &file_job_proto_msgTypes[24]
+	mi := &file_job_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1506,7 +1454,7 @@ func (x *WatchJobRequest) String() string {
 func (*WatchJobRequest) ProtoMessage() {}
 
 func (x *WatchJobRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_job_proto_msgTypes[24]
+	mi := &file_job_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1519,7 +1467,7 @@ func (x *WatchJobRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchJobRequest.ProtoReflect.Descriptor instead.
 func (*WatchJobRequest) Descriptor() ([]byte, []int) {
-	return file_job_proto_rawDescGZIP(), []int{24}
+	return file_job_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *WatchJobRequest) GetId() string {
@@ -1538,7 +1486,7 @@ type CancelJobRequest struct {
 
 func (x *CancelJobRequest) Reset() {
 	*x = CancelJobRequest{}
-	mi := &file_job_proto_msgTypes[25]
+	mi := &file_job_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1550,7 +1498,7 @@ func (x *CancelJobRequest) String() string {
 func (*CancelJobRequest) ProtoMessage() {}
 
 func (x *CancelJobRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_job_proto_msgTypes[25]
+	mi := &file_job_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1563,7 +1511,7 @@ func (x *CancelJobRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelJobRequest.ProtoReflect.Descriptor instead.
 func (*CancelJobRequest) Descriptor() ([]byte, []int) {
-	return file_job_proto_rawDescGZIP(), []int{25}
+	return file_job_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *CancelJobRequest) GetId() string {
@@ -1584,7 +1532,7 @@ type JobFailuresRequest struct {
 
 func (x *JobFailuresRequest) Reset() {
 	*x = JobFailuresRequest{}
-	mi := &file_job_proto_msgTypes[26]
+	mi := &file_job_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1596,7 +1544,7 @@ func (x *JobFailuresRequest) String() string {
 func (*JobFailuresRequest) ProtoMessage() {}
 
 func (x *JobFailuresRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_job_proto_msgTypes[26]
+	mi := &file_job_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1609,7 +1557,7 @@ func (x *JobFailuresRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobFailuresRequest.ProtoReflect.Descriptor instead.
 func (*JobFailuresRequest) Descriptor() ([]byte, []int) {
-	return file_job_proto_rawDescGZIP(), []int{26}
+	return file_job_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *JobFailuresRequest) GetId() string {
@@ -1646,7 +1594,7 @@ type JobFailuresReply struct {
 
 func (x *JobFailuresReply) Reset() {
 	*x = JobFailuresReply{}
-	mi := &file_job_proto_msgTypes[27]
+	mi := &file_job_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1658,7 +1606,7 @@ func (x *JobFailuresReply) String() string {
 func (*JobFailuresReply) ProtoMessage() {}
 
 func (x *JobFailuresReply) ProtoReflect() protoreflect.Message {
-	mi := &file_job_proto_msgTypes[27]
+	mi := &file_job_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1671,7 +1619,7 @@ func (x *JobFailuresReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobFailuresReply.ProtoReflect.Descriptor instead.
 func (*JobFailuresReply) Descriptor() ([]byte, []int) {
-	return file_job_proto_rawDescGZIP(), []int{27}
+	return file_job_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *JobFailuresReply) GetList() string {
@@ -1709,7 +1657,7 @@ type JobFailure struct {
 
 func (x *JobFailure) Reset() {
 	*x = JobFailure{}
-	mi := &file_job_proto_msgTypes[28]
+	mi := &file_job_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1721,7 +1669,7 @@ func (x *JobFailure) String() string {
 func (*JobFailure) ProtoMessage() {}
 
 func (x *JobFailure) ProtoReflect() protoreflect.Message {
-	mi := &file_job_proto_msgTypes[28]
+	mi := &file_job_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1734,7 +1682,7 @@ func (x *JobFailure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobFailure.ProtoReflect.Descriptor instead.
 func (*JobFailure) Descriptor() ([]byte, []int) {
-	return file_job_proto_rawDescGZIP(), []int{28}
+	return file_job_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *JobFailure) GetPath() []byte {
@@ -1775,7 +1723,7 @@ type JobSums struct {
 
 func (x *JobSums) Reset() {
 	*x = JobSums{}
-	mi := &file_job_proto_msgTypes[29]
+	mi := &file_job_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1787,7 +1735,7 @@ func (x *JobSums) String() string {
 func (*JobSums) ProtoMessage() {}
 
 func (x *JobSums) ProtoReflect() protoreflect.Message {
-	mi := &file_job_proto_msgTypes[29]
+	mi := &file_job_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1800,7 +1748,7 @@ func (x *JobSums) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobSums.ProtoReflect.Descriptor instead.
 func (*JobSums) Descriptor() ([]byte, []int) {
-	return file_job_proto_rawDescGZIP(), []int{29}
+	return file_job_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *JobSums) GetListed() int64 {
@@ -1855,7 +1803,7 @@ func (x *JobSums) GetRemoved() int64 {
 type Job struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
-	State         JobState               `protobuf:"varint,2,opt,name=state,proto3,enum=millrace.v1.JobState" json:"state,omitempty"`
+	State         JobState               `protobuf:"varint,2,opt,name=state,proto3,enum=millrace.v2.JobState" json:"state,omitempty"`
 	Paths         [][]byte               `protobuf:"bytes,3,rep,name=paths,proto3" json:"paths,omitempty"` // and patterns
 	Files         *JobSums               `protobuf:"bytes,4,opt,name=files,proto3" json:"files,omitempty"`
 	Bytes         *JobSums               `protobuf:"bytes,5,opt,name=bytes,proto3" json:"bytes,omitempty"`
@@ -1877,7 +1825,7 @@ type Job struct {
 
 func (x *Job) Reset() {
 	*x = Job{}
-	mi := &file_job_proto_msgTypes[30]
+	mi := &file_job_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1889,7 +1837,7 @@ func (x *Job) String() string {
 func (*Job) ProtoMessage() {}
 
 func (x *Job) ProtoReflect() protoreflect.Message {
-	mi := &file_job_proto_msgTypes[30]
+	mi := &file_job_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1902,7 +1850,7 @@ func (x *Job) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Job.ProtoReflect.Descriptor instead.
 func (*Job) Descriptor() ([]byte, []int) {
-	return file_job_proto_rawDescGZIP(), []int{30}
+	return file_job_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *Job) GetId() string {
@@ -2028,7 +1976,7 @@ var File_job_proto protoreflect.FileDescriptor
 
 const file_job_proto_rawDesc = "" +
 	"\n" +
-	"\tjob.proto\x12\vmillrace.v1\"A\n" +
+	"\tjob.proto\x12\vmillrace.v2\"A\n" +
 	"\x13WriteJobFileRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
 	"\x06packed\x18\x02 \x01(\fR\x06packed\"\x13\n" +
@@ -2060,7 +2008,7 @@ const file_job_proto_rawDesc = "" +
 	"\x05paths\x18\x01 \x03(\fR\x05paths\x12\x14\n" +
 	"\x05globs\x18\x02 \x03(\fR\x05globs\x12\x12\n" +
 	"\x04list\x18\x03 \x03(\tR\x04list\x122\n" +
-	"\aoptions\x18\x04 \x01(\v2\x18.millrace.v1.LoadOptionsR\aoptions\x12\x14\n" +
+	"\aoptions\x18\x04 \x01(\v2\x18.millrace.v2.LoadOptionsR\aoptions\x12\x14\n" +
 	"\x05every\x18\x05 \x01(\tR\x05every\x12\x1b\n" +
 	"\ton_change\x18\x06 \x01(\bR\bonChange\x12'\n" +
 	"\x0fidempotency_key\x18\a \x01(\tR\x0eidempotencyKey\"\xc7\x01\n" +
@@ -2081,8 +2029,8 @@ const file_job_proto_rawDesc = "" +
 	"\x04keep\x18\x04 \x01(\rR\x04keep\x12\x18\n" +
 	"\afailure\x18\x05 \x01(\tR\afailure\"\xb0\x01\n" +
 	"\x10StartCopyRequest\x12)\n" +
-	"\x04copy\x18\x01 \x01(\v2\x15.millrace.v1.CopySpecR\x04copy\x122\n" +
-	"\aoptions\x18\x02 \x01(\v2\x18.millrace.v1.LoadOptionsR\aoptions\x12\x14\n" +
+	"\x04copy\x18\x01 \x01(\v2\x15.millrace.v2.CopySpecR\x04copy\x122\n" +
+	"\aoptions\x18\x02 \x01(\v2\x18.millrace.v2.LoadOptionsR\aoptions\x12\x14\n" +
 	"\x05every\x18\x03 \x01(\tR\x05every\x12'\n" +
 	"\x0fidempotency_key\x18\x04 \x01(\tR\x0eidempotencyKey\"J\n" +
 	"\x0fRetryJobRequest\x12\x0e\n" +
@@ -2098,13 +2046,13 @@ const file_job_proto_rawDesc = "" +
 	"\vSetJobReply\"\x16\n" +
 	"\x14ListSchedulesRequest\"I\n" +
 	"\x12ListSchedulesReply\x123\n" +
-	"\tschedules\x18\x01 \x03(\v2\x15.millrace.v1.ScheduleR\tschedules\"\xfc\x02\n" +
+	"\tschedules\x18\x01 \x03(\v2\x15.millrace.v2.ScheduleR\tschedules\"\xfc\x02\n" +
 	"\bSchedule\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x14\n" +
 	"\x05paths\x18\x02 \x03(\fR\x05paths\x12\x1d\n" +
 	"\n" +
 	"list_paths\x18\x03 \x01(\x03R\tlistPaths\x122\n" +
-	"\aoptions\x18\x04 \x01(\v2\x18.millrace.v1.LoadOptionsR\aoptions\x12\x14\n" +
+	"\aoptions\x18\x04 \x01(\v2\x18.millrace.v2.LoadOptionsR\aoptions\x12\x14\n" +
 	"\x05every\x18\x05 \x01(\tR\x05every\x12\x1b\n" +
 	"\ton_change\x18\x06 \x01(\bR\bonChange\x12\x17\n" +
 	"\anext_ms\x18\a \x01(\x03R\x06nextMs\x12\x19\n" +
@@ -2112,23 +2060,20 @@ const file_job_proto_rawDesc = "" +
 	"\x05owner\x18\t \x01(\tR\x05owner\x12\x18\n" +
 	"\astopped\x18\n" +
 	" \x01(\tR\astopped\x12)\n" +
-	"\x04copy\x18\v \x01(\v2\x15.millrace.v1.CopySpecR\x04copy\x125\n" +
-	"\bsnapshot\x18\f \x01(\v2\x19.millrace.v1.SnapshotSpecR\bsnapshot\"P\n" +
+	"\x04copy\x18\v \x01(\v2\x15.millrace.v2.CopySpecR\x04copy\x125\n" +
+	"\bsnapshot\x18\f \x01(\v2\x19.millrace.v2.SnapshotSpecR\bsnapshot\"P\n" +
 	"\x15RemoveScheduleRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12'\n" +
 	"\x0fidempotency_key\x18\x02 \x01(\tR\x0eidempotencyKey\"0\n" +
 	"\x13RemoveScheduleReply\x12\x19\n" +
-	"\blast_job\x18\x01 \x01(\tR\alastJob\"R\n" +
-	"\x11SubmitLoadRequest\x12\x14\n" +
-	"\x05paths\x18\x01 \x03(\fR\x05paths\x12'\n" +
-	"\x0fidempotency_key\x18\x02 \x01(\tR\x0eidempotencyKey\"!\n" +
+	"\blast_job\x18\x01 \x01(\tR\alastJob\"!\n" +
 	"\x0fSubmitLoadReply\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\"\x1f\n" +
 	"\rGetJobRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\"\x11\n" +
 	"\x0fListJobsRequest\"5\n" +
 	"\rListJobsReply\x12$\n" +
-	"\x04jobs\x18\x01 \x03(\v2\x10.millrace.v1.JobR\x04jobs\"!\n" +
+	"\x04jobs\x18\x01 \x03(\v2\x10.millrace.v2.JobR\x04jobs\"!\n" +
 	"\x0fWatchJobRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\"\"\n" +
 	"\x10CancelJobRequest\x12\x0e\n" +
@@ -2139,7 +2084,7 @@ const file_job_proto_rawDesc = "" +
 	"\x05after\x18\x03 \x01(\x04R\x05after\"o\n" +
 	"\x10JobFailuresReply\x12\x12\n" +
 	"\x04list\x18\x01 \x01(\tR\x04list\x123\n" +
-	"\bfailures\x18\x02 \x03(\v2\x17.millrace.v1.JobFailureR\bfailures\x12\x12\n" +
+	"\bfailures\x18\x02 \x03(\v2\x17.millrace.v2.JobFailureR\bfailures\x12\x12\n" +
 	"\x04more\x18\x03 \x01(\bR\x04more\"Q\n" +
 	"\n" +
 	"JobFailure\x12\x12\n" +
@@ -2156,10 +2101,10 @@ const file_job_proto_rawDesc = "" +
 	"\aremoved\x18\a \x01(\x03R\aremoved\"\xc1\x04\n" +
 	"\x03Job\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12+\n" +
-	"\x05state\x18\x02 \x01(\x0e2\x15.millrace.v1.JobStateR\x05state\x12\x14\n" +
+	"\x05state\x18\x02 \x01(\x0e2\x15.millrace.v2.JobStateR\x05state\x12\x14\n" +
 	"\x05paths\x18\x03 \x03(\fR\x05paths\x12*\n" +
-	"\x05files\x18\x04 \x01(\v2\x14.millrace.v1.JobSumsR\x05files\x12*\n" +
-	"\x05bytes\x18\x05 \x01(\v2\x14.millrace.v1.JobSumsR\x05bytes\x12\x1d\n" +
+	"\x05files\x18\x04 \x01(\v2\x14.millrace.v2.JobSumsR\x05files\x12*\n" +
+	"\x05bytes\x18\x05 \x01(\v2\x14.millrace.v2.JobSumsR\x05bytes\x12\x1d\n" +
 	"\n" +
 	"started_ms\x18\x06 \x01(\x03R\tstartedMs\x12\x1f\n" +
 	"\vfinished_ms\x18\a \x01(\x03R\n" +
@@ -2169,41 +2114,38 @@ const file_job_proto_rawDesc = "" +
 	"\n" +
 	"list_paths\x18\n" +
 	" \x01(\x03R\tlistPaths\x122\n" +
-	"\aoptions\x18\v \x01(\v2\x18.millrace.v1.LoadOptionsR\aoptions\x12\x1a\n" +
+	"\aoptions\x18\v \x01(\v2\x18.millrace.v2.LoadOptionsR\aoptions\x12\x1a\n" +
 	"\bschedule\x18\f \x01(\tR\bschedule\x12\x1d\n" +
 	"\n" +
 	"room_bytes\x18\r \x01(\x03R\troomBytes\x12\x14\n" +
 	"\x05owner\x18\x0e \x01(\tR\x05owner\x12\x18\n" +
 	"\awaiting\x18\x0f \x01(\tR\awaiting\x12)\n" +
-	"\x04copy\x18\x10 \x01(\v2\x15.millrace.v1.CopySpecR\x04copy\x125\n" +
-	"\bsnapshot\x18\x11 \x01(\v2\x19.millrace.v1.SnapshotSpecR\bsnapshot*\x9b\x01\n" +
+	"\x04copy\x18\x10 \x01(\v2\x15.millrace.v2.CopySpecR\x04copy\x125\n" +
+	"\bsnapshot\x18\x11 \x01(\v2\x19.millrace.v2.SnapshotSpecR\bsnapshot*\x9b\x01\n" +
 	"\bJobState\x12\x19\n" +
 	"\x15JOB_STATE_UNSPECIFIED\x10\x00\x12\x16\n" +
 	"\x12JOB_STATE_PLANNING\x10\x01\x12\x15\n" +
 	"\x11JOB_STATE_RUNNING\x10\x02\x12\x17\n" +
 	"\x13JOB_STATE_SUCCEEDED\x10\x03\x12\x14\n" +
 	"\x10JOB_STATE_FAILED\x10\x04\x12\x16\n" +
-	"\x12JOB_STATE_CANCELED\x10\x052\x82\b\n" +
+	"\x12JOB_STATE_CANCELED\x10\x052\xe1\x06\n" +
 	"\n" +
-	"JobService\x12J\n" +
-	"\n" +
-	"SubmitLoad\x12\x1e.millrace.v1.SubmitLoadRequest\x1a\x1c.millrace.v1.SubmitLoadReply\x12A\n" +
-	"\aPutList\x12\x1b.millrace.v1.PutListRequest\x1a\x19.millrace.v1.PutListReply\x12H\n" +
-	"\tStartLoad\x12\x1d.millrace.v1.StartLoadRequest\x1a\x1c.millrace.v1.SubmitLoadReply\x12H\n" +
-	"\tStartCopy\x12\x1d.millrace.v1.StartCopyRequest\x1a\x1c.millrace.v1.SubmitLoadReply\x12S\n" +
-	"\x14StartCopyWithOptions\x12\x1d.millrace.v1.StartCopyRequest\x1a\x1c.millrace.v1.SubmitLoadReply\x12F\n" +
-	"\bRetryJob\x12\x1c.millrace.v1.RetryJobRequest\x1a\x1c.millrace.v1.SubmitLoadReply\x12>\n" +
-	"\x06SetJob\x12\x1a.millrace.v1.SetJobRequest\x1a\x18.millrace.v1.SetJobReply\x12S\n" +
-	"\rListSchedules\x12!.millrace.v1.ListSchedulesRequest\x1a\x1f.millrace.v1.ListSchedulesReply\x12V\n" +
-	"\x0eRemoveSchedule\x12\".millrace.v1.RemoveScheduleRequest\x1a .millrace.v1.RemoveScheduleReply\x126\n" +
-	"\x06GetJob\x12\x1a.millrace.v1.GetJobRequest\x1a\x10.millrace.v1.Job\x12D\n" +
-	"\bListJobs\x12\x1c.millrace.v1.ListJobsRequest\x1a\x1a.millrace.v1.ListJobsReply\x12<\n" +
-	"\bWatchJob\x12\x1c.millrace.v1.WatchJobRequest\x1a\x10.millrace.v1.Job0\x01\x12<\n" +
-	"\tCancelJob\x12\x1d.millrace.v1.CancelJobRequest\x1a\x10.millrace.v1.Job\x12M\n" +
-	"\vJobFailures\x12\x1f.millrace.v1.JobFailuresRequest\x1a\x1d.millrace.v1.JobFailuresReply2\xb1\x01\n" +
+	"JobService\x12A\n" +
+	"\aPutList\x12\x1b.millrace.v2.PutListRequest\x1a\x19.millrace.v2.PutListReply\x12H\n" +
+	"\tStartLoad\x12\x1d.millrace.v2.StartLoadRequest\x1a\x1c.millrace.v2.SubmitLoadReply\x12H\n" +
+	"\tStartCopy\x12\x1d.millrace.v2.StartCopyRequest\x1a\x1c.millrace.v2.SubmitLoadReply\x12F\n" +
+	"\bRetryJob\x12\x1c.millrace.v2.RetryJobRequest\x1a\x1c.millrace.v2.SubmitLoadReply\x12>\n" +
+	"\x06SetJob\x12\x1a.millrace.v2.SetJobRequest\x1a\x18.millrace.v2.SetJobReply\x12S\n" +
+	"\rListSchedules\x12!.millrace.v2.ListSchedulesRequest\x1a\x1f.millrace.v2.ListSchedulesReply\x12V\n" +
+	"\x0eRemoveSchedule\x12\".millrace.v2.RemoveScheduleRequest\x1a .millrace.v2.RemoveScheduleReply\x126\n" +
+	"\x06GetJob\x12\x1a.millrace.v2.GetJobRequest\x1a\x10.millrace.v2.Job\x12D\n" +
+	"\bListJobs\x12\x1c.millrace.v2.ListJobsRequest\x1a\x1a.millrace.v2.ListJobsReply\x12<\n" +
+	"\bWatchJob\x12\x1c.millrace.v2.WatchJobRequest\x1a\x10.millrace.v2.Job0\x01\x12<\n" +
+	"\tCancelJob\x12\x1d.millrace.v2.CancelJobRequest\x1a\x10.millrace.v2.Job\x12M\n" +
+	"\vJobFailures\x12\x1f.millrace.v2.JobFailuresRequest\x1a\x1d.millrace.v2.JobFailuresReply2\xb1\x01\n" +
 	"\x0eJobFileService\x12P\n" +
-	"\fWriteJobFile\x12 .millrace.v1.WriteJobFileRequest\x1a\x1e.millrace.v1.WriteJobFileReply\x12M\n" +
-	"\vReadJobFile\x12\x1f.millrace.v1.ReadJobFileRequest\x1a\x1d.millrace.v1.ReadJobFileReplyB\x0eZ\fmillrace/apib\x06proto3"
+	"\fWriteJobFile\x12 .millrace.v2.WriteJobFileRequest\x1a\x1e.millrace.v2.WriteJobFileReply\x12M\n" +
+	"\vReadJobFile\x12\x1f.millrace.v2.ReadJobFileRequest\x1a\x1d.millrace.v2.ReadJobFileReplyB\x0eZ\fmillrace/apib\x06proto3"
 
 var (
 	file_job_proto_rawDescOnce sync.Once
@@ -2218,91 +2160,86 @@ func file_job_proto_rawDescGZIP() []byte {
 }
 
 var file_job_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_job_proto_msgTypes = make([]protoimpl.MessageInfo, 31)
+var file_job_proto_msgTypes = make([]protoimpl.MessageInfo, 30)
 var file_job_proto_goTypes = []any{
-	(JobState)(0),                 // 0: millrace.v1.JobState
-	(*WriteJobFileRequest)(nil),   // 1: millrace.v1.WriteJobFileRequest
-	(*WriteJobFileReply)(nil),     // 2: millrace.v1.WriteJobFileReply
-	(*ReadJobFileRequest)(nil),    // 3: millrace.v1.ReadJobFileRequest
-	(*ReadJobFileReply)(nil),      // 4: millrace.v1.ReadJobFileReply
-	(*PutListRequest)(nil),        // 5: millrace.v1.PutListRequest
-	(*PutListReply)(nil),          // 6: millrace.v1.PutListReply
-	(*LoadOptions)(nil),           // 7: millrace.v1.LoadOptions
-	(*StartLoadRequest)(nil),      // 8: millrace.v1.StartLoadRequest
-	(*CopySpec)(nil),              // 9: millrace.v1.CopySpec
-	(*SnapshotSpec)(nil),          // 10: millrace.v1.SnapshotSpec
-	(*StartCopyRequest)(nil),      // 11: millrace.v1.StartCopyRequest
-	(*RetryJobRequest)(nil),       // 12: millrace.v1.RetryJobRequest
-	(*SetJobRequest)(nil),         // 13: millrace.v1.SetJobRequest
-	(*SetJobReply)(nil),           // 14: millrace.v1.SetJobReply
-	(*ListSchedulesRequest)(nil),  // 15: millrace.v1.ListSchedulesRequest
-	(*ListSchedulesReply)(nil),    // 16: millrace.v1.ListSchedulesReply
-	(*Schedule)(nil),              // 17: millrace.v1.Schedule
-	(*RemoveScheduleRequest)(nil), // 18: millrace.v1.RemoveScheduleRequest
-	(*RemoveScheduleReply)(nil),   // 19: millrace.v1.RemoveScheduleReply
-	(*SubmitLoadRequest)(nil),     // 20: millrace.v1.SubmitLoadRequest
-	(*SubmitLoadReply)(nil),       // 21: millrace.v1.SubmitLoadReply
-	(*GetJobRequest)(nil),         // 22: millrace.v1.GetJobRequest
-	(*ListJobsRequest)(nil),       // 23: millrace.v1.ListJobsRequest
-	(*ListJobsReply)(nil),         // 24: millrace.v1.ListJobsReply
-	(*WatchJobRequest)(nil),       // 25: millrace.v1.WatchJobRequest
-	(*CancelJobRequest)(nil),      // 26: millrace.v1.CancelJobRequest
-	(*JobFailuresRequest)(nil),    // 27: millrace.v1.JobFailuresRequest
-	(*JobFailuresReply)(nil),      // 28: millrace.v1.JobFailuresReply
-	(*JobFailure)(nil),            // 29: millrace.v1.JobFailure
-	(*JobSums)(nil),               // 30: millrace.v1.JobSums
-	(*Job)(nil),                   // 31: millrace.v1.Job
+	(JobState)(0),                 // 0: millrace.v2.JobState
+	(*WriteJobFileRequest)(nil),   // 1: millrace.v2.WriteJobFileRequest
+	(*WriteJobFileReply)(nil),     // 2: millrace.v2.WriteJobFileReply
+	(*ReadJobFileRequest)(nil),    // 3: millrace.v2.ReadJobFileRequest
+	(*ReadJobFileReply)(nil),      // 4: millrace.v2.ReadJobFileReply
+	(*PutListRequest)(nil),        // 5: millrace.v2.PutListRequest
+	(*PutListReply)(nil),          // 6: millrace.v2.PutListReply
+	(*LoadOptions)(nil),           // 7: millrace.v2.LoadOptions
+	(*StartLoadRequest)(nil),      // 8: millrace.v2.StartLoadRequest
+	(*CopySpec)(nil),              // 9: millrace.v2.CopySpec
+	(*SnapshotSpec)(nil),          // 10: millrace.v2.SnapshotSpec
+	(*StartCopyRequest)(nil),      // 11: millrace.v2.StartCopyRequest
+	(*RetryJobRequest)(nil),       // 12: millrace.v2.RetryJobRequest
+	(*SetJobRequest)(nil),         // 13: millrace.v2.SetJobRequest
+	(*SetJobReply)(nil),           // 14: millrace.v2.SetJobReply
+	(*ListSchedulesRequest)(nil),  // 15: millrace.v2.ListSchedulesRequest
+	(*ListSchedulesReply)(nil),    // 16: millrace.v2.ListSchedulesReply
+	(*Schedule)(nil),              // 17: millrace.v2.Schedule
+	(*RemoveScheduleRequest)(nil), // 18: millrace.v2.RemoveScheduleRequest
+	(*RemoveScheduleReply)(nil),   // 19: millrace.v2.RemoveScheduleReply
+	(*SubmitLoadReply)(nil),       // 20: millrace.v2.SubmitLoadReply
+	(*GetJobRequest)(nil),         // 21: millrace.v2.GetJobRequest
+	(*ListJobsRequest)(nil),       // 22: millrace.v2.ListJobsRequest
+	(*ListJobsReply)(nil),         // 23: millrace.v2.ListJobsReply
+	(*WatchJobRequest)(nil),       // 24: millrace.v2.WatchJobRequest
+	(*CancelJobRequest)(nil),      // 25: millrace.v2.CancelJobRequest
+	(*JobFailuresRequest)(nil),    // 26: millrace.v2.JobFailuresRequest
+	(*JobFailuresReply)(nil),      // 27: millrace.v2.JobFailuresReply
+	(*JobFailure)(nil),            // 28: millrace.v2.JobFailure
+	(*JobSums)(nil),               // 29: millrace.v2.JobSums
+	(*Job)(nil),                   // 30: millrace.v2.Job
 }
 var file_job_proto_depIdxs = []int32{
-	7,  // 0: millrace.v1.StartLoadRequest.options:type_name -> millrace.v1.LoadOptions
-	9,  // 1: millrace.v1.StartCopyRequest.copy:type_name -> millrace.v1.CopySpec
-	7,  // 2: millrace.v1.StartCopyRequest.options:type_name -> millrace.v1.LoadOptions
-	17, // 3: millrace.v1.ListSchedulesReply.schedules:type_name -> millrace.v1.Schedule
-	7,  // 4: millrace.v1.Schedule.options:type_name -> millrace.v1.LoadOptions
-	9,  // 5: millrace.v1.Schedule.copy:type_name -> millrace.v1.CopySpec
-	10, // 6: millrace.v1.Schedule.snapshot:type_name -> millrace.v1.SnapshotSpec
-	31, // 7: millrace.v1.ListJobsReply.jobs:type_name -> millrace.v1.Job
-	29, // 8: millrace.v1.JobFailuresReply.failures:type_name -> millrace.v1.JobFailure
-	0,  // 9: millrace.v1.Job.state:type_name -> millrace.v1.JobState
-	30, // 10: millrace.v1.Job.files:type_name -> millrace.v1.JobSums
-	30, // 11: millrace.v1.Job.bytes:type_name -> millrace.v1.JobSums
-	7,  // 12: millrace.v1.Job.options:type_name -> millrace.v1.LoadOptions
-	9,  // 13: millrace.v1.Job.copy:type_name -> millrace.v1.CopySpec
-	10, // 14: millrace.v1.Job.snapshot:type_name -> millrace.v1.SnapshotSpec
-	20, // 15: millrace.v1.JobService.SubmitLoad:input_type -> millrace.v1.SubmitLoadRequest
-	5,  // 16: millrace.v1.JobService.PutList:input_type -> millrace.v1.PutListRequest
-	8,  // 17: millrace.v1.JobService.StartLoad:input_type -> millrace.v1.StartLoadRequest
-	11, // 18: millrace.v1.JobService.StartCopy:input_type -> millrace.v1.StartCopyRequest
-	11, // 19: millrace.v1.JobService.StartCopyWithOptions:input_type -> millrace.v1.StartCopyRequest
-	12, // 20: millrace.v1.JobService.RetryJob:input_type -> millrace.v1.RetryJobRequest
-	13, // 21: millrace.v1.JobService.SetJob:input_type -> millrace.v1.SetJobRequest
-	15, // 22: millrace.v1.JobService.ListSchedules:input_type -> millrace.v1.ListSchedulesRequest
-	18, // 23: millrace.v1.JobService.RemoveSchedule:input_type -> millrace.v1.RemoveScheduleRequest
-	22, // 24: millrace.v1.JobService.GetJob:input_type -> millrace.v1.GetJobRequest
-	23, // 25: millrace.v1.JobService.ListJobs:input_type -> millrace.v1.ListJobsRequest
-	25, // 26: millrace.v1.JobService.WatchJob:input_type -> millrace.v1.WatchJobRequest
-	26, // 27: millrace.v1.JobService.CancelJob:input_type -> millrace.v1.CancelJobRequest
-	27, // 28: millrace.v1.JobService.JobFailures:input_type -> millrace.v1.JobFailuresRequest
-	1,  // 29: millrace.v1.JobFileService.WriteJobFile:input_type -> millrace.v1.WriteJobFileRequest
-	3,  // 30: millrace.v1.JobFileService.ReadJobFile:input_type -> millrace.v1.ReadJobFileRequest
-	21, // 31: millrace.v1.JobService.SubmitLoad:output_type -> millrace.v1.SubmitLoadReply
-	6,  // 32: millrace.v1.JobService.PutList:output_type -> millrace.v1.PutListReply
-	21, // 33: millrace.v1.JobService.StartLoad:output_type -> millrace.v1.SubmitLoadReply
-	21, // 34: millrace.v1.JobService.StartCopy:output_type -> millrace.v1.SubmitLoadReply
-	21, // 35: millrace.v1.JobService.StartCopyWithOptions:output_type -> millrace.v1.SubmitLoadReply
-	21, // 36: millrace.v1.JobService.RetryJob:output_type -> millrace.v1.SubmitLoadReply
-	14, // 37: millrace.v1.JobService.SetJob:output_type -> millrace.v1.SetJobReply
-	16, // 38: millrace.v1.JobService.ListSchedules:output_type -> millrace.v1.ListSchedulesReply
-	19, // 39: millrace.v1.JobService.RemoveSchedule:output_type -> millrace.v1.RemoveScheduleReply
-	31, // 40: millrace.v1.JobService.GetJob:output_type -> millrace.v1.Job
-	24, // 41: millrace.v1.JobService.ListJobs:output_type -> millrace.v1.ListJobsReply
-	31, // 42: millrace.v1.JobService.WatchJob:output_type -> millrace.v1.Job
-	31, // 43: millrace.v1.JobService.CancelJob:output_type -> millrace.v1.Job
-	28, // 44: millrace.v1.JobService.JobFailures:output_type -> millrace.v1.JobFailuresReply
-	2,  // 45: millrace.v1.JobFileService.WriteJobFile:output_type -> millrace.v1.WriteJobFileReply
-	4,  // 46: millrace.v1.JobFileService.ReadJobFile:output_type -> millrace.v1.ReadJobFileReply
-	31, // [31:47] is the sub-list for method output_type
-	15, // [15:31] is the sub-list for method input_type
+	7,  // 0: millrace.v2.StartLoadRequest.options:type_name -> millrace.v2.LoadOptions
+	9,  // 1: millrace.v2.StartCopyRequest.copy:type_name -> millrace.v2.CopySpec
+	7,  // 2: millrace.v2.StartCopyRequest.options:type_name -> millrace.v2.LoadOptions
+	17, // 3: millrace.v2.ListSchedulesReply.schedules:type_name -> millrace.v2.Schedule
+	7,  // 4: millrace.v2.Schedule.options:type_name -> millrace.v2.LoadOptions
+	9,  // 5: millrace.v2.Schedule.copy:type_name -> millrace.v2.CopySpec
+	10, // 6: millrace.v2.Schedule.snapshot:type_name -> millrace.v2.SnapshotSpec
+	30, // 7: millrace.v2.ListJobsReply.jobs:type_name -> millrace.v2.Job
+	28, // 8: millrace.v2.JobFailuresReply.failures:type_name -> millrace.v2.JobFailure
+	0,  // 9: millrace.v2.Job.state:type_name -> millrace.v2.JobState
+	29, // 10: millrace.v2.Job.files:type_name -> millrace.v2.JobSums
+	29, // 11: millrace.v2.Job.bytes:type_name -> millrace.v2.JobSums
+	7,  // 12: millrace.v2.Job.options:type_name -> millrace.v2.LoadOptions
+	9,  // 13: millrace.v2.Job.copy:type_name -> millrace.v2.CopySpec
+	10, // 14: millrace.v2.Job.snapshot:type_name -> millrace.v2.SnapshotSpec
+	5,  // 15: millrace.v2.JobService.PutList:input_type -> millrace.v2.PutListRequest
+	8,  // 16: millrace.v2.JobService.StartLoad:input_type -> millrace.v2.StartLoadRequest
+	11, // 17: millrace.v2.JobService.StartCopy:input_type -> millrace.v2.StartCopyRequest
+	12, // 18: millrace.v2.JobService.RetryJob:input_type -> millrace.v2.RetryJobRequest
+	13, // 19: millrace.v2.JobService.SetJob:input_type -> millrace.v2.SetJobRequest
+	15, // 20: millrace.v2.JobService.ListSchedules:input_type -> millrace.v2.ListSchedulesRequest
+	18, // 21: millrace.v2.JobService.RemoveSchedule:input_type -> millrace.v2.RemoveScheduleRequest
+	21, // 22: millrace.v2.JobService.GetJob:input_type -> millrace.v2.GetJobRequest
+	22, // 23: millrace.v2.JobService.ListJobs:input_type -> millrace.v2.ListJobsRequest
+	24, // 24: millrace.v2.JobService.WatchJob:input_type -> millrace.v2.WatchJobRequest
+	25, // 25: millrace.v2.JobService.CancelJob:input_type -> millrace.v2.CancelJobRequest
+	26, // 26: millrace.v2.JobService.JobFailures:input_type -> millrace.v2.JobFailuresRequest
+	1,  // 27: millrace.v2.JobFileService.WriteJobFile:input_type -> millrace.v2.WriteJobFileRequest
+	3,  // 28: millrace.v2.JobFileService.ReadJobFile:input_type -> millrace.v2.ReadJobFileRequest
+	6,  // 29: millrace.v2.JobService.PutList:output_type -> millrace.v2.PutListReply
+	20, // 30: millrace.v2.JobService.StartLoad:output_type -> millrace.v2.SubmitLoadReply
+	20, // 31: millrace.v2.JobService.StartCopy:output_type -> millrace.v2.SubmitLoadReply
+	20, // 32: millrace.v2.JobService.RetryJob:output_type -> millrace.v2.SubmitLoadReply
+	14, // 33: millrace.v2.JobService.SetJob:output_type -> millrace.v2.SetJobReply
+	16, // 34: millrace.v2.JobService.ListSchedules:output_type -> millrace.v2.ListSchedulesReply
+	19, // 35: millrace.v2.JobService.RemoveSchedule:output_type -> millrace.v2.RemoveScheduleReply
+	30, // 36: millrace.v2.JobService.GetJob:output_type -> millrace.v2.Job
+	23, // 37: millrace.v2.JobService.ListJobs:output_type -> millrace.v2.ListJobsReply
+	30, // 38: millrace.v2.JobService.WatchJob:output_type -> millrace.v2.Job
+	30, // 39: millrace.v2.JobService.CancelJob:output_type -> millrace.v2.Job
+	27, // 40: millrace.v2.JobService.JobFailures:output_type -> millrace.v2.JobFailuresReply
+	2,  // 41: millrace.v2.JobFileService.WriteJobFile:output_type -> millrace.v2.WriteJobFileReply
+	4,  // 42: millrace.v2.JobFileService.ReadJobFile:output_type -> millrace.v2.ReadJobFileReply
+	29, // [29:43] is the sub-list for method output_type
+	15, // [15:29] is the sub-list for method input_type
 	15, // [15:15] is the sub-list for extension type_name
 	15, // [15:15] is the sub-list for extension extendee
 	0,  // [0:15] is the sub-list for field type_name
@@ -2321,7 +2258,7 @@ func file_job_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_job_proto_rawDesc), len(file_job_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   31,
+			NumMessages:   30,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

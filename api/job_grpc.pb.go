@@ -19,20 +19,18 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	JobService_SubmitLoad_FullMethodName           = "/millrace.v1.JobService/SubmitLoad"
-	JobService_PutList_FullMethodName              = "/millrace.v1.JobService/PutList"
-	JobService_StartLoad_FullMethodName            = "/millrace.v1.JobService/StartLoad"
-	JobService_StartCopy_FullMethodName            = "/millrace.v1.JobService/StartCopy"
-	JobService_StartCopyWithOptions_FullMethodName = "/millrace.v1.JobService/StartCopyWithOptions"
-	JobService_RetryJob_FullMethodName             = "/millrace.v1.JobService/RetryJob"
-	JobService_SetJob_FullMethodName               = "/millrace.v1.JobService/SetJob"
-	JobService_ListSchedules_FullMethodName        = "/millrace.v1.JobService/ListSchedules"
-	JobService_RemoveSchedule_FullMethodName       = "/millrace.v1.JobService/RemoveSchedule"
-	JobService_GetJob_FullMethodName               = "/millrace.v1.JobService/GetJob"
-	JobService_ListJobs_FullMethodName             = "/millrace.v1.JobService/ListJobs"
-	JobService_WatchJob_FullMethodName             = "/millrace.v1.JobService/WatchJob"
-	JobService_CancelJob_FullMethodName            = "/millrace.v1.JobService/CancelJob"
-	JobService_JobFailures_FullMethodName          = "/millrace.v1.JobService/JobFailures"
+	JobService_PutList_FullMethodName        = "/millrace.v2.JobService/PutList"
+	JobService_StartLoad_FullMethodName      = "/millrace.v2.JobService/StartLoad"
+	JobService_StartCopy_FullMethodName      = "/millrace.v2.JobService/StartCopy"
+	JobService_RetryJob_FullMethodName       = "/millrace.v2.JobService/RetryJob"
+	JobService_SetJob_FullMethodName         = "/millrace.v2.JobService/SetJob"
+	JobService_ListSchedules_FullMethodName  = "/millrace.v2.JobService/ListSchedules"
+	JobService_RemoveSchedule_FullMethodName = "/millrace.v2.JobService/RemoveSchedule"
+	JobService_GetJob_FullMethodName         = "/millrace.v2.JobService/GetJob"
+	JobService_ListJobs_FullMethodName       = "/millrace.v2.JobService/ListJobs"
+	JobService_WatchJob_FullMethodName       = "/millrace.v2.JobService/WatchJob"
+	JobService_CancelJob_FullMethodName      = "/millrace.v2.JobService/CancelJob"
+	JobService_JobFailures_FullMethodName    = "/millrace.v2.JobService/JobFailures"
 )
 
 // JobServiceClient is the client API for JobService service.
@@ -41,17 +39,12 @@ const (
 //
 // JobService runs load and copy jobs, and shows those of snapshots. Only the leader answers.
 type JobServiceClient interface {
-	SubmitLoad(ctx context.Context, in *SubmitLoadRequest, opts ...grpc.CallOption) (*SubmitLoadReply, error)
 	// PutList keeps paths on a majority of the masters, for a StartLoad within the hour.
 	PutList(ctx context.Context, in *PutListRequest, opts ...grpc.CallOption) (*PutListReply, error)
-	// StartLoad is SubmitLoad with more to say. An older master refuses it, where it
-	// would ignore further fields of SubmitLoad.
+	// StartLoad starts a load job.
 	StartLoad(ctx context.Context, in *StartLoadRequest, opts ...grpc.CallOption) (*SubmitLoadReply, error)
 	// StartCopy starts a copy job.
 	StartCopy(ctx context.Context, in *StartCopyRequest, opts ...grpc.CallOption) (*SubmitLoadReply, error)
-	// StartCopyWithOptions is StartCopy for a CopySpec with more than its first three fields, which an
-	// older master would ignore.
-	StartCopyWithOptions(ctx context.Context, in *StartCopyRequest, opts ...grpc.CallOption) (*SubmitLoadReply, error)
 	// RetryJob starts a job over what has failed in one that has ended.
 	RetryJob(ctx context.Context, in *RetryJobRequest, opts ...grpc.CallOption) (*SubmitLoadReply, error)
 	// SetJob changes the limits of a job that is under way, or of a schedule and its job.
@@ -75,16 +68,6 @@ type jobServiceClient struct {
 
 func NewJobServiceClient(cc grpc.ClientConnInterface) JobServiceClient {
 	return &jobServiceClient{cc}
-}
-
-func (c *jobServiceClient) SubmitLoad(ctx context.Context, in *SubmitLoadRequest, opts ...grpc.CallOption) (*SubmitLoadReply, error) {
-	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	out := new(SubmitLoadReply)
-	err := c.cc.Invoke(ctx, JobService_SubmitLoad_FullMethodName, in, out, cOpts...)
-	if err != nil {
-		return nil, err
-	}
-	return out, nil
 }
 
 func (c *jobServiceClient) PutList(ctx context.Context, in *PutListRequest, opts ...grpc.CallOption) (*PutListReply, error) {
@@ -111,16 +94,6 @@ func (c *jobServiceClient) StartCopy(ctx context.Context, in *StartCopyRequest, 
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(SubmitLoadReply)
 	err := c.cc.Invoke(ctx, JobService_StartCopy_FullMethodName, in, out, cOpts...)
-	if err != nil {
-		return nil, err
-	}
-	return out, nil
-}
-
-func (c *jobServiceClient) StartCopyWithOptions(ctx context.Context, in *StartCopyRequest, opts ...grpc.CallOption) (*SubmitLoadReply, error) {
-	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	out := new(SubmitLoadReply)
-	err := c.cc.Invoke(ctx, JobService_StartCopyWithOptions_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -232,17 +205,12 @@ func (c *jobServiceClient) JobFailures(ctx context.Context, in *JobFailuresReque
 //
 // JobService runs load and copy jobs, and shows those of snapshots. Only the leader answers.
 type JobServiceServer interface {
-	SubmitLoad(context.Context, *SubmitLoadRequest) (*SubmitLoadReply, error)
 	// PutList keeps paths on a majority of the masters, for a StartLoad within the hour.
 	PutList(context.Context, *PutListRequest) (*PutListReply, error)
-	// StartLoad is SubmitLoad with more to say. An older master refuses it, where it
-	// would ignore further fields of SubmitLoad.
+	// StartLoad starts a load job.
 	StartLoad(context.Context, *StartLoadRequest) (*SubmitLoadReply, error)
 	// StartCopy starts a copy job.
 	StartCopy(context.Context, *StartCopyRequest) (*SubmitLoadReply, error)
-	// StartCopyWithOptions is StartCopy for a CopySpec with more than its first three fields, which an
-	// older master would ignore.
-	StartCopyWithOptions(context.Context, *StartCopyRequest) (*SubmitLoadReply, error)
 	// RetryJob starts a job over what has failed in one that has ended.
 	RetryJob(context.Context, *RetryJobRequest) (*SubmitLoadReply, error)
 	// SetJob changes the limits of a job that is under way, or of a schedule and its job.
@@ -268,9 +236,6 @@ type JobServiceServer interface {
 // pointer dereference when methods are called.
 type UnimplementedJobServiceServer struct{}
 
-func (UnimplementedJobServiceServer) SubmitLoad(context.Context, *SubmitLoadRequest) (*SubmitLoadReply, error) {
-	return nil, status.Error(codes.Unimplemented, "method SubmitLoad not implemented")
-}
 func (UnimplementedJobServiceServer) PutList(context.Context, *PutListRequest) (*PutListReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method PutList not implemented")
 }
@@ -279,9 +244,6 @@ func (UnimplementedJobServiceServer) StartLoad(context.Context, *StartLoadReques
 }
 func (UnimplementedJobServiceServer) StartCopy(context.Context, *StartCopyRequest) (*SubmitLoadReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method StartCopy not implemented")
-}
-func (UnimplementedJobServiceServer) StartCopyWithOptions(context.Context, *StartCopyRequest) (*SubmitLoadReply, error) {
-	return nil, status.Error(codes.Unimplemented, "method StartCopyWithOptions not implemented")
 }
 func (UnimplementedJobServiceServer) RetryJob(context.Context, *RetryJobRequest) (*SubmitLoadReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method RetryJob not implemented")
@@ -329,24 +291,6 @@ func RegisterJobServiceServer(s grpc.ServiceRegistrar, srv JobServiceServer) {
 		t.testEmbeddedByValue()
 	}
 	s.RegisterService(&JobService_ServiceDesc, srv)
-}
-
-func _JobService_SubmitLoad_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
-	in := new(SubmitLoadRequest)
-	if err := dec(in); err != nil {
-		return nil, err
-	}
-	if interceptor == nil {
-		return srv.(JobServiceServer).SubmitLoad(ctx, in)
-	}
-	info := &grpc.UnaryServerInfo{
-		Server:     srv,
-		FullMethod: JobService_SubmitLoad_FullMethodName,
-	}
-	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
-		return srv.(JobServiceServer).SubmitLoad(ctx, req.(*SubmitLoadRequest))
-	}
-	return interceptor(ctx, in, info, handler)
 }
 
 func _JobService_PutList_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
@@ -399,24 +343,6 @@ func _JobService_StartCopy_Handler(srv interface{}, ctx context.Context, dec fun
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(JobServiceServer).StartCopy(ctx, req.(*StartCopyRequest))
-	}
-	return interceptor(ctx, in, info, handler)
-}
-
-func _JobService_StartCopyWithOptions_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
-	in := new(StartCopyRequest)
-	if err := dec(in); err != nil {
-		return nil, err
-	}
-	if interceptor == nil {
-		return srv.(JobServiceServer).StartCopyWithOptions(ctx, in)
-	}
-	info := &grpc.UnaryServerInfo{
-		Server:     srv,
-		FullMethod: JobService_StartCopyWithOptions_FullMethodName,
-	}
-	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
-		return srv.(JobServiceServer).StartCopyWithOptions(ctx, req.(*StartCopyRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -580,13 +506,9 @@ func _JobService_JobFailures_Handler(srv interface{}, ctx context.Context, dec f
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
 var JobService_ServiceDesc = grpc.ServiceDesc{
-	ServiceName: "millrace.v1.JobService",
+	ServiceName: "millrace.v2.JobService",
 	HandlerType: (*JobServiceServer)(nil),
 	Methods: []grpc.MethodDesc{
-		{
-			MethodName: "SubmitLoad",
-			Handler:    _JobService_SubmitLoad_Handler,
-		},
 		{
 			MethodName: "PutList",
 			Handler:    _JobService_PutList_Handler,
@@ -598,10 +520,6 @@ var JobService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "StartCopy",
 			Handler:    _JobService_StartCopy_Handler,
-		},
-		{
-			MethodName: "StartCopyWithOptions",
-			Handler:    _JobService_StartCopyWithOptions_Handler,
 		},
 		{
 			MethodName: "RetryJob",
@@ -647,8 +565,8 @@ var JobService_ServiceDesc = grpc.ServiceDesc{
 }
 
 const (
-	JobFileService_WriteJobFile_FullMethodName = "/millrace.v1.JobFileService/WriteJobFile"
-	JobFileService_ReadJobFile_FullMethodName  = "/millrace.v1.JobFileService/ReadJobFile"
+	JobFileService_WriteJobFile_FullMethodName = "/millrace.v2.JobFileService/WriteJobFile"
+	JobFileService_ReadJobFile_FullMethodName  = "/millrace.v2.JobFileService/ReadJobFile"
 )
 
 // JobFileServiceClient is the client API for JobFileService service.
@@ -776,7 +694,7 @@ func _JobFileService_ReadJobFile_Handler(srv interface{}, ctx context.Context, d
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
 var JobFileService_ServiceDesc = grpc.ServiceDesc{
-	ServiceName: "millrace.v1.JobFileService",
+	ServiceName: "millrace.v2.JobFileService",
 	HandlerType: (*JobFileServiceServer)(nil),
 	Methods: []grpc.MethodDesc{
 		{

@@ -310,29 +310,29 @@ var File_lock_proto protoreflect.FileDescriptor
 const file_lock_proto_rawDesc = "" +
 	"\n" +
 	"\n" +
-	"lock.proto\x12\vmillrace.v1\x1a\x0ftreestate.proto\"j\n" +
+	"lock.proto\x12\vmillrace.v2\x1a\x0ftreestate.proto\"j\n" +
 	"\x0fTestLockRequest\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12)\n" +
-	"\x04lock\x18\x02 \x01(\v2\x15.millrace.v1.TreeLockR\x04lock\x12\x12\n" +
+	"\x04lock\x18\x02 \x01(\v2\x15.millrace.v2.TreeLockR\x04lock\x12\x12\n" +
 	"\x04wait\x18\x03 \x01(\bR\x04wait\"Y\n" +
 	"\tLockReply\x12\x18\n" +
 	"\aexpired\x18\x01 \x01(\bR\aexpired\x122\n" +
-	"\bconflict\x18\x02 \x01(\v2\x16.millrace.v1.LockRangeR\bconflict\"<\n" +
+	"\bconflict\x18\x02 \x01(\v2\x16.millrace.v2.LockRangeR\bconflict\"<\n" +
 	"\x10ListLocksRequest\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\fR\x04path\x12\x14\n" +
 	"\x05after\x18\x02 \x01(\fR\x05after\"U\n" +
 	"\x0eListLocksReply\x12+\n" +
-	"\x05locks\x18\x01 \x03(\v2\x15.millrace.v1.HeldLockR\x05locks\x12\x16\n" +
+	"\x05locks\x18\x01 \x03(\v2\x15.millrace.v2.HeldLockR\x05locks\x12\x16\n" +
 	"\x06cursor\x18\x02 \x01(\fR\x06cursor\"}\n" +
 	"\bHeldLock\x12)\n" +
-	"\x04lock\x18\x01 \x01(\v2\x15.millrace.v1.TreeLockR\x04lock\x12\x18\n" +
+	"\x04lock\x18\x01 \x01(\v2\x15.millrace.v2.TreeLockR\x04lock\x12\x18\n" +
 	"\aremoved\x18\x02 \x01(\bR\aremoved\x12\x16\n" +
 	"\x06client\x18\x03 \x01(\fR\x06client\x12\x14\n" +
 	"\x05owner\x18\x04 \x01(\tR\x05owner2\xd0\x01\n" +
 	"\vLockService\x126\n" +
-	"\aSetLock\x12\x13.millrace.v1.TreeOp\x1a\x16.millrace.v1.LockReply\x12@\n" +
-	"\bTestLock\x12\x1c.millrace.v1.TestLockRequest\x1a\x16.millrace.v1.LockReply\x12G\n" +
-	"\tListLocks\x12\x1d.millrace.v1.ListLocksRequest\x1a\x1b.millrace.v1.ListLocksReplyB\x0eZ\fmillrace/apib\x06proto3"
+	"\aSetLock\x12\x13.millrace.v2.TreeOp\x1a\x16.millrace.v2.LockReply\x12@\n" +
+	"\bTestLock\x12\x1c.millrace.v2.TestLockRequest\x1a\x16.millrace.v2.LockReply\x12G\n" +
+	"\tListLocks\x12\x1d.millrace.v2.ListLocksRequest\x1a\x1b.millrace.v2.ListLocksReplyB\x0eZ\fmillrace/apib\x06proto3"
 
 var (
 	file_lock_proto_rawDescOnce sync.Once
@@ -348,26 +348,26 @@ func file_lock_proto_rawDescGZIP() []byte {
 
 var file_lock_proto_msgTypes = make([]protoimpl.MessageInfo, 5)
 var file_lock_proto_goTypes = []any{
-	(*TestLockRequest)(nil),  // 0: millrace.v1.TestLockRequest
-	(*LockReply)(nil),        // 1: millrace.v1.LockReply
-	(*ListLocksRequest)(nil), // 2: millrace.v1.ListLocksRequest
-	(*ListLocksReply)(nil),   // 3: millrace.v1.ListLocksReply
-	(*HeldLock)(nil),         // 4: millrace.v1.HeldLock
-	(*TreeLock)(nil),         // 5: millrace.v1.TreeLock
-	(*LockRange)(nil),        // 6: millrace.v1.LockRange
-	(*TreeOp)(nil),           // 7: millrace.v1.TreeOp
+	(*TestLockRequest)(nil),  // 0: millrace.v2.TestLockRequest
+	(*LockReply)(nil),        // 1: millrace.v2.LockReply
+	(*ListLocksRequest)(nil), // 2: millrace.v2.ListLocksRequest
+	(*ListLocksReply)(nil),   // 3: millrace.v2.ListLocksReply
+	(*HeldLock)(nil),         // 4: millrace.v2.HeldLock
+	(*TreeLock)(nil),         // 5: millrace.v2.TreeLock
+	(*LockRange)(nil),        // 6: millrace.v2.LockRange
+	(*TreeOp)(nil),           // 7: millrace.v2.TreeOp
 }
 var file_lock_proto_depIdxs = []int32{
-	5, // 0: millrace.v1.TestLockRequest.lock:type_name -> millrace.v1.TreeLock
-	6, // 1: millrace.v1.LockReply.conflict:type_name -> millrace.v1.LockRange
-	4, // 2: millrace.v1.ListLocksReply.locks:type_name -> millrace.v1.HeldLock
-	5, // 3: millrace.v1.HeldLock.lock:type_name -> millrace.v1.TreeLock
-	7, // 4: millrace.v1.LockService.SetLock:input_type -> millrace.v1.TreeOp
-	0, // 5: millrace.v1.LockService.TestLock:input_type -> millrace.v1.TestLockRequest
-	2, // 6: millrace.v1.LockService.ListLocks:input_type -> millrace.v1.ListLocksRequest
-	1, // 7: millrace.v1.LockService.SetLock:output_type -> millrace.v1.LockReply
-	1, // 8: millrace.v1.LockService.TestLock:output_type -> millrace.v1.LockReply
-	3, // 9: millrace.v1.LockService.ListLocks:output_type -> millrace.v1.ListLocksReply
+	5, // 0: millrace.v2.TestLockRequest.lock:type_name -> millrace.v2.TreeLock
+	6, // 1: millrace.v2.LockReply.conflict:type_name -> millrace.v2.LockRange
+	4, // 2: millrace.v2.ListLocksReply.locks:type_name -> millrace.v2.HeldLock
+	5, // 3: millrace.v2.HeldLock.lock:type_name -> millrace.v2.TreeLock
+	7, // 4: millrace.v2.LockService.SetLock:input_type -> millrace.v2.TreeOp
+	0, // 5: millrace.v2.LockService.TestLock:input_type -> millrace.v2.TestLockRequest
+	2, // 6: millrace.v2.LockService.ListLocks:input_type -> millrace.v2.ListLocksRequest
+	1, // 7: millrace.v2.LockService.SetLock:output_type -> millrace.v2.LockReply
+	1, // 8: millrace.v2.LockService.TestLock:output_type -> millrace.v2.LockReply
+	3, // 9: millrace.v2.LockService.ListLocks:output_type -> millrace.v2.ListLocksReply
 	7, // [7:10] is the sub-list for method output_type
 	4, // [4:7] is the sub-list for method input_type
 	4, // [4:4] is the sub-list for extension type_name

@@ -19,9 +19,9 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	LockService_SetLock_FullMethodName   = "/millrace.v1.LockService/SetLock"
-	LockService_TestLock_FullMethodName  = "/millrace.v1.LockService/TestLock"
-	LockService_ListLocks_FullMethodName = "/millrace.v1.LockService/ListLocks"
+	LockService_SetLock_FullMethodName   = "/millrace.v2.LockService/SetLock"
+	LockService_TestLock_FullMethodName  = "/millrace.v2.LockService/TestLock"
+	LockService_ListLocks_FullMethodName = "/millrace.v2.LockService/ListLocks"
 )
 
 // LockServiceClient is the client API for LockService service.
@@ -186,7 +186,7 @@ func _LockService_ListLocks_Handler(srv interface{}, ctx context.Context, dec fu
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
 var LockService_ServiceDesc = grpc.ServiceDesc{
-	ServiceName: "millrace.v1.LockService",
+	ServiceName: "millrace.v2.LockService",
 	HandlerType: (*LockServiceServer)(nil),
 	Methods: []grpc.MethodDesc{
 		{

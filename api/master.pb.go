@@ -591,9 +591,6 @@ type ListReply struct {
 	ValidMs      int64                  `protobuf:"varint,2,opt,name=valid_ms,json=validMs,proto3" json:"valid_ms,omitempty"`
 	AppliedIndex uint64                 `protobuf:"varint,3,opt,name=applied_index,json=appliedIndex,proto3" json:"applied_index,omitempty"`
 	LeftOut      []*LeftOut             `protobuf:"bytes,4,rep,name=left_out,json=leftOut,proto3" json:"left_out,omitempty"` // when asked for
-	// in_part says that these are of the part that was asked for. An older master
-	// answers with the whole list, and does not say so.
-	InPart bool `protobuf:"varint,5,opt,name=in_part,json=inPart,proto3" json:"in_part,omitempty"`
 	// For how long the list may be believed to lack no name; 0: for valid_ms.
 	CompleteMs    int64 `protobuf:"varint,6,opt,name=complete_ms,json=completeMs,proto3" json:"complete_ms,omitempty"`
 	Incomplete    bool  `protobuf:"varint,7,opt,name=incomplete,proto3" json:"incomplete,omitempty"` // the list may lack names; only with prefetch
@@ -657,13 +654,6 @@ func (x *ListReply) GetLeftOut() []*LeftOut {
 		return x.LeftOut
 	}
 	return nil
-}
-
-func (x *ListReply) GetInPart() bool {
-	if x != nil {
-		return x.InPart
-	}
-	return false
 }
 
 func (x *ListReply) GetCompleteMs() int64 {
@@ -1743,8 +1733,8 @@ type MasterInfo struct {
 	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
 	Address       string                 `protobuf:"bytes,2,opt,name=address,proto3" json:"address,omitempty"` // gRPC
 	State         string                 `protobuf:"bytes,3,opt,name=state,proto3" json:"state,omitempty"`     // "leader", "follower", "candidate"
-	Version       string                 `protobuf:"bytes,4,opt,name=version,proto3" json:"version,omitempty"` // of its program; empty: it does not say, as older ones
-	Http          string                 `protobuf:"bytes,40,opt,name=http,proto3" json:"http,omitempty"`      // empty: an older master answered
+	Version       string                 `protobuf:"bytes,4,opt,name=version,proto3" json:"version,omitempty"` // of its program
+	Http          string                 `protobuf:"bytes,40,opt,name=http,proto3" json:"http,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1826,8 +1816,7 @@ type StatusReply struct {
 	// the current mount table.
 	Serving bool          `protobuf:"varint,7,opt,name=serving,proto3" json:"serving,omitempty"`
 	Builds  []*BuildCount `protobuf:"bytes,10,rep,name=builds,proto3" json:"builds,omitempty"`
-	// features are those that were used, the first one first: a build that lacks
-	// one of them cannot come back.
+	// features are those that the state records.
 	Features       []*UsedFeature       `protobuf:"bytes,11,rep,name=features,proto3" json:"features,omitempty"`
 	LeftOut        []*MountLeftOut      `protobuf:"bytes,20,rep,name=left_out,json=leftOut,proto3" json:"left_out,omitempty"`             // as far as this master listed
 	UfsTroubles    []*UFSTrouble        `protobuf:"bytes,30,rep,name=ufs_troubles,json=ufsTroubles,proto3" json:"ufs_troubles,omitempty"` // of this master and of live workers
@@ -2009,7 +1998,7 @@ func (x *StatusReply) GetNative() *NativeHealth {
 // BuildCount says how many members run one build.
 type BuildCount struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Version       string                 `protobuf:"bytes,1,opt,name=version,proto3" json:"version,omitempty"` // empty: they do not say, as older ones
+	Version       string                 `protobuf:"bytes,1,opt,name=version,proto3" json:"version,omitempty"`
 	Masters       int64                  `protobuf:"varint,2,opt,name=masters,proto3" json:"masters,omitempty"`
 	Workers       int64                  `protobuf:"varint,3,opt,name=workers,proto3" json:"workers,omitempty"`
 	Clients       int64                  `protobuf:"varint,4,opt,name=clients,proto3" json:"clients,omitempty"`
@@ -2384,11 +2373,11 @@ type ReportClientRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	ClientId      string                 `protobuf:"bytes,1,opt,name=client_id,json=clientId,proto3" json:"client_id,omitempty"` // random, one a process
 	Counters      *Counters              `protobuf:"bytes,2,opt,name=counters,proto3" json:"counters,omitempty"`
-	Build         *Build                 `protobuf:"bytes,3,opt,name=build,proto3" json:"build,omitempty"`                                  // absent: an older one
+	Build         *Build                 `protobuf:"bytes,3,opt,name=build,proto3" json:"build,omitempty"`
 	Gateway       *Gateway               `protobuf:"bytes,4,opt,name=gateway,proto3" json:"gateway,omitempty"`                              // if it is one
 	Mount         *MountPlace            `protobuf:"bytes,20,opt,name=mount,proto3" json:"mount,omitempty"`                                 // if it is one
 	PassedBytes   int64                  `protobuf:"varint,21,opt,name=passed_bytes,json=passedBytes,proto3" json:"passed_bytes,omitempty"` // the lengths of the files that were opened by passthrough
-	AgeMs         int64                  `protobuf:"varint,22,opt,name=age_ms,json=ageMs,proto3" json:"age_ms,omitempty"`                   // since its start; 0: an older one
+	AgeMs         int64                  `protobuf:"varint,22,opt,name=age_ms,json=ageMs,proto3" json:"age_ms,omitempty"`                   // since its start
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2670,7 +2659,7 @@ type RegisterRequest struct {
 	Addresses        *WorkerAddresses       `protobuf:"bytes,3,opt,name=addresses,proto3" json:"addresses,omitempty"`
 	CapacityBytes    int64                  `protobuf:"varint,4,opt,name=capacity_bytes,json=capacityBytes,proto3" json:"capacity_bytes,omitempty"`
 	SmallestDirBytes int64                  `protobuf:"varint,5,opt,name=smallest_dir_bytes,json=smallestDirBytes,proto3" json:"smallest_dir_bytes,omitempty"` // for whole_file_limit
-	Build            *Build                 `protobuf:"bytes,6,opt,name=build,proto3" json:"build,omitempty"`                                                  // absent: an older one
+	Build            *Build                 `protobuf:"bytes,6,opt,name=build,proto3" json:"build,omitempty"`
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }
@@ -2826,7 +2815,7 @@ type HeartbeatRequest struct {
 	PlacementEpoch uint64                 `protobuf:"varint,7,opt,name=placement_epoch,json=placementEpoch,proto3" json:"placement_epoch,omitempty"`
 	Leaving        bool                   `protobuf:"varint,8,opt,name=leaving,proto3" json:"leaving,omitempty"` // the last one before a stop: clients are to try others first
 	Hottest        []*BlockHeat           `protobuf:"bytes,9,rep,name=hottest,proto3" json:"hottest,omitempty"`  // what other hosts read most, a few
-	Build          *Build                 `protobuf:"bytes,10,opt,name=build,proto3" json:"build,omitempty"`     // absent: an older one
+	Build          *Build                 `protobuf:"bytes,10,opt,name=build,proto3" json:"build,omitempty"`
 	UfsTroubles    []*UFSTrouble          `protobuf:"bytes,30,rep,name=ufs_troubles,json=ufsTroubles,proto3" json:"ufs_troubles,omitempty"`
 	RulesVersion   uint64                 `protobuf:"varint,80,opt,name=rules_version,json=rulesVersion,proto3" json:"rules_version,omitempty"` // of the rules that the worker has
 	Security       *MemberSecurity        `protobuf:"bytes,90,opt,name=security,proto3" json:"security,omitempty"`
@@ -3169,11 +3158,10 @@ type HeartbeatReply struct {
 	Mounts        *Mounts                `protobuf:"bytes,3,opt,name=mounts,proto3" json:"mounts,omitempty"`                      // when the worker's is older
 	Placement     *Placement             `protobuf:"bytes,4,opt,name=placement,proto3" json:"placement,omitempty"`                // when the worker's is older
 	ClusterId     string                 `protobuf:"bytes,5,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
-	MasterId      string                 `protobuf:"bytes,6,opt,name=master_id,json=masterId,proto3" json:"master_id,omitempty"`                 // who answers
-	Masters       []*MasterAddress       `protobuf:"bytes,7,rep,name=masters,proto3" json:"masters,omitempty"`                                   // all of the group
-	ChecksHistory bool                   `protobuf:"varint,8,opt,name=checks_history,json=checksHistory,proto3" json:"checks_history,omitempty"` // false: an older master
-	Mark          *HistoryMark           `protobuf:"bytes,9,opt,name=mark,proto3" json:"mark,omitempty"`                                         // of this moment, from a leader whose history has HeartbeatRequest.seen
-	Rules         *Rules                 `protobuf:"bytes,80,opt,name=rules,proto3" json:"rules,omitempty"`                                      // when the worker's are older
+	MasterId      string                 `protobuf:"bytes,6,opt,name=master_id,json=masterId,proto3" json:"master_id,omitempty"` // who answers
+	Masters       []*MasterAddress       `protobuf:"bytes,7,rep,name=masters,proto3" json:"masters,omitempty"`                   // all of the group
+	Mark          *HistoryMark           `protobuf:"bytes,9,opt,name=mark,proto3" json:"mark,omitempty"`                         // of this moment, from a leader whose history has HeartbeatRequest.seen
+	Rules         *Rules                 `protobuf:"bytes,80,opt,name=rules,proto3" json:"rules,omitempty"`                      // when the worker's are older
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3255,13 +3243,6 @@ func (x *HeartbeatReply) GetMasters() []*MasterAddress {
 		return x.Masters
 	}
 	return nil
-}
-
-func (x *HeartbeatReply) GetChecksHistory() bool {
-	if x != nil {
-		return x.ChecksHistory
-	}
-	return false
 }
 
 func (x *HeartbeatReply) GetMark() *HistoryMark {
@@ -3485,7 +3466,7 @@ var File_master_proto protoreflect.FileDescriptor
 
 const file_master_proto_rawDesc = "" +
 	"\n" +
-	"\fmaster.proto\x12\vmillrace.v1\x1a\faccess.proto\x1a\fcommon.proto\x1a\fhealth.proto\x1a\vrules.proto\"J\n" +
+	"\fmaster.proto\x12\vmillrace.v2\x1a\faccess.proto\x1a\fcommon.proto\x1a\fhealth.proto\x1a\vrules.proto\"J\n" +
 	"\x16AuthorizeTicketRequest\x12\x18\n" +
 	"\aaccount\x18\x01 \x01(\tR\aaccount\x12\x16\n" +
 	"\x06ticket\x18\x02 \x01(\fR\x06ticket\"(\n" +
@@ -3511,10 +3492,10 @@ const file_master_proto_rawDesc = "" +
 	"\n" +
 	"with_parts\x18\b \x01(\bR\twithParts\"\xc0\x01\n" +
 	"\tStatReply\x12(\n" +
-	"\x05entry\x18\x01 \x01(\v2\x12.millrace.v1.EntryR\x05entry\x12\x19\n" +
+	"\x05entry\x18\x01 \x01(\v2\x12.millrace.v2.EntryR\x05entry\x12\x19\n" +
 	"\bvalid_ms\x18\x02 \x01(\x03R\avalidMs\x12#\n" +
 	"\rapplied_index\x18\x03 \x01(\x04R\fappliedIndex\x12.\n" +
-	"\x05parts\x18\x04 \x01(\v2\x18.millrace.v1.ClientPartsR\x05parts\x12\x19\n" +
+	"\x05parts\x18\x04 \x01(\v2\x18.millrace.v2.ClientPartsR\x05parts\x12\x19\n" +
 	"\bnamed_ms\x18\x05 \x01(\x03R\anamedMs\"\x84\x03\n" +
 	"\vListRequest\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\fR\x04path\x12\x1c\n" +
@@ -3527,7 +3508,7 @@ const file_master_proto_rawDesc = "" +
 	"\n" +
 	"seen_index\x18\x06 \x01(\x04R\tseenIndex\x12\"\n" +
 	"\rwith_left_out\x18\a \x01(\bR\vwithLeftOut\x12)\n" +
-	"\x04part\x18\b \x01(\v2\x15.millrace.v1.ListPartR\x04part\x12\x18\n" +
+	"\x04part\x18\b \x01(\v2\x15.millrace.v2.ListPartR\x04part\x12\x18\n" +
 	"\amarkers\x18\t \x01(\bR\amarkers\x12\x1a\n" +
 	"\bcoherent\x18\n" +
 	" \x01(\bR\bcoherent\x12\x1e\n" +
@@ -3538,13 +3519,12 @@ const file_master_proto_rawDesc = "" +
 	"\bListPart\x12\x16\n" +
 	"\x06prefix\x18\x01 \x01(\fR\x06prefix\x12\x14\n" +
 	"\x05after\x18\x02 \x01(\fR\x05after\x12\x14\n" +
-	"\x05limit\x18\x03 \x01(\x03R\x05limit\"\x84\x02\n" +
+	"\x05limit\x18\x03 \x01(\x03R\x05limit\"\xeb\x01\n" +
 	"\tListReply\x12,\n" +
-	"\aentries\x18\x01 \x03(\v2\x12.millrace.v1.EntryR\aentries\x12\x19\n" +
+	"\aentries\x18\x01 \x03(\v2\x12.millrace.v2.EntryR\aentries\x12\x19\n" +
 	"\bvalid_ms\x18\x02 \x01(\x03R\avalidMs\x12#\n" +
 	"\rapplied_index\x18\x03 \x01(\x04R\fappliedIndex\x12/\n" +
-	"\bleft_out\x18\x04 \x03(\v2\x14.millrace.v1.LeftOutR\aleftOut\x12\x17\n" +
-	"\ain_part\x18\x05 \x01(\bR\x06inPart\x12\x1f\n" +
+	"\bleft_out\x18\x04 \x03(\v2\x14.millrace.v2.LeftOutR\aleftOut\x12\x1f\n" +
 	"\vcomplete_ms\x18\x06 \x01(\x03R\n" +
 	"completeMs\x12\x1e\n" +
 	"\n" +
@@ -3562,8 +3542,8 @@ const file_master_proto_rawDesc = "" +
 	"\fcached_bytes\x18\x02 \x01(\x03R\vcachedBytes\x12\x18\n" +
 	"\aworkers\x18\x03 \x03(\tR\aworkers\"k\n" +
 	"\vLocateReply\x12(\n" +
-	"\x05entry\x18\x01 \x01(\v2\x12.millrace.v1.EntryR\x05entry\x122\n" +
-	"\x06blocks\x18\x02 \x03(\v2\x1a.millrace.v1.BlockLocationR\x06blocks\"c\n" +
+	"\x05entry\x18\x01 \x01(\v2\x12.millrace.v2.EntryR\x05entry\x122\n" +
+	"\x06blocks\x18\x02 \x03(\v2\x1a.millrace.v2.BlockLocationR\x06blocks\"c\n" +
 	"\fUsageRequest\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\fR\x04path\x12\"\n" +
 	"\rwith_left_out\x18\x02 \x01(\bR\vwithLeftOut\x12\x1b\n" +
@@ -3573,7 +3553,7 @@ const file_master_proto_rawDesc = "" +
 	"\x05files\x18\x01 \x01(\x03R\x05files\x12\x14\n" +
 	"\x05bytes\x18\x02 \x01(\x03R\x05bytes\x12!\n" +
 	"\fcached_bytes\x18\x03 \x01(\x03R\vcachedBytes\x12/\n" +
-	"\bleft_out\x18\x04 \x03(\v2\x14.millrace.v1.LeftOutR\aleftOut\x120\n" +
+	"\bleft_out\x18\x04 \x03(\v2\x14.millrace.v2.LeftOutR\aleftOut\x120\n" +
 	"\x14left_out_unsupported\x18\x05 \x01(\x03R\x12leftOutUnsupported\x12&\n" +
 	"\x0fleft_out_failed\x18\x06 \x01(\x03R\rleftOutFailed\x12\x1d\n" +
 	"\n" +
@@ -3589,17 +3569,17 @@ const file_master_proto_rawDesc = "" +
 	"\rAddUFSRequest\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\fR\x04path\x12\x10\n" +
 	"\x03uri\x18\x02 \x01(\tR\x03uri\x12A\n" +
-	"\aoptions\x18\x03 \x03(\v2'.millrace.v1.AddUFSRequest.OptionsEntryR\aoptions\x12'\n" +
+	"\aoptions\x18\x03 \x03(\v2'.millrace.v2.AddUFSRequest.OptionsEntryR\aoptions\x12'\n" +
 	"\x0fidempotency_key\x18\x04 \x01(\tR\x0eidempotencyKey\x1a:\n" +
 	"\fOptionsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"V\n" +
 	"\vAddUFSReply\x12+\n" +
-	"\x05mount\x18\x01 \x01(\v2\x15.millrace.v1.UFSMountR\x05mount\x12\x1a\n" +
+	"\x05mount\x18\x01 \x01(\v2\x15.millrace.v2.UFSMountR\x05mount\x12\x1a\n" +
 	"\bwarnings\x18Z \x03(\tR\bwarnings\"\x10\n" +
 	"\x0eListUFSRequest\";\n" +
 	"\fListUFSReply\x12+\n" +
-	"\x06mounts\x18\x01 \x01(\v2\x13.millrace.v1.MountsR\x06mounts\"c\n" +
+	"\x06mounts\x18\x01 \x01(\v2\x13.millrace.v2.MountsR\x06mounts\"c\n" +
 	"\x10RemoveUFSRequest\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\fR\x04path\x12'\n" +
 	"\x0fidempotency_key\x18\x02 \x01(\tR\x0eidempotencyKey\x12\x12\n" +
@@ -3611,20 +3591,20 @@ const file_master_proto_rawDesc = "" +
 	"freedBytes\"\xcb\x01\n" +
 	"\rSetUFSRequest\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\fR\x04path\x12A\n" +
-	"\aoptions\x18\x02 \x03(\v2'.millrace.v1.SetUFSRequest.OptionsEntryR\aoptions\x12'\n" +
+	"\aoptions\x18\x02 \x03(\v2'.millrace.v2.SetUFSRequest.OptionsEntryR\aoptions\x12'\n" +
 	"\x0fidempotency_key\x18\x03 \x01(\tR\x0eidempotencyKey\x1a:\n" +
 	"\fOptionsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"n\n" +
 	"\vSetUFSReply\x12+\n" +
-	"\x05mount\x18\x01 \x01(\v2\x15.millrace.v1.UFSMountR\x05mount\x12\x16\n" +
+	"\x05mount\x18\x01 \x01(\v2\x15.millrace.v2.UFSMountR\x05mount\x12\x16\n" +
 	"\x06behind\x18\x02 \x03(\tR\x06behind\x12\x1a\n" +
 	"\bwarnings\x18Z \x03(\tR\bwarnings\"A\n" +
 	"\x0fCheckUFSRequest\x12\x14\n" +
 	"\x05mount\x18\x01 \x01(\fR\x05mount\x12\x18\n" +
 	"\aworkers\x18\x02 \x01(\bR\aworkers\"D\n" +
 	"\rCheckUFSReply\x123\n" +
-	"\btroubles\x18\x01 \x03(\v2\x17.millrace.v1.UFSTroubleR\btroubles\"\x0f\n" +
+	"\btroubles\x18\x01 \x03(\v2\x17.millrace.v2.UFSTroubleR\btroubles\"\x0f\n" +
 	"\rStatusRequest\"z\n" +
 	"\n" +
 	"MasterInfo\x12\x0e\n" +
@@ -3637,27 +3617,27 @@ const file_master_proto_rawDesc = "" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x16\n" +
 	"\x06leader\x18\x02 \x01(\tR\x06leader\x121\n" +
-	"\amasters\x18\x03 \x03(\v2\x17.millrace.v1.MasterInfoR\amasters\x121\n" +
-	"\aworkers\x18\x04 \x03(\v2\x17.millrace.v1.WorkerInfoR\aworkers\x12+\n" +
-	"\x06mounts\x18\x05 \x01(\v2\x13.millrace.v1.MountsR\x06mounts\x121\n" +
-	"\bcounters\x18\x06 \x01(\v2\x15.millrace.v1.CountersR\bcounters\x12\x18\n" +
+	"\amasters\x18\x03 \x03(\v2\x17.millrace.v2.MasterInfoR\amasters\x121\n" +
+	"\aworkers\x18\x04 \x03(\v2\x17.millrace.v2.WorkerInfoR\aworkers\x12+\n" +
+	"\x06mounts\x18\x05 \x01(\v2\x13.millrace.v2.MountsR\x06mounts\x121\n" +
+	"\bcounters\x18\x06 \x01(\v2\x15.millrace.v2.CountersR\bcounters\x12\x18\n" +
 	"\aserving\x18\a \x01(\bR\aserving\x12/\n" +
 	"\x06builds\x18\n" +
-	" \x03(\v2\x17.millrace.v1.BuildCountR\x06builds\x124\n" +
-	"\bfeatures\x18\v \x03(\v2\x18.millrace.v1.UsedFeatureR\bfeatures\x124\n" +
-	"\bleft_out\x18\x14 \x03(\v2\x19.millrace.v1.MountLeftOutR\aleftOut\x12:\n" +
-	"\fufs_troubles\x18\x1e \x03(\v2\x17.millrace.v1.UFSTroubleR\vufsTroubles\x120\n" +
-	"\bgateways\x18\x1f \x03(\v2\x14.millrace.v1.GatewayR\bgateways\x12-\n" +
-	"\x05rules\x18P \x03(\v2\x17.millrace.v1.RuleStatusR\x05rules\x127\n" +
-	"\bsecurity\x18Z \x03(\v2\x1b.millrace.v1.MemberSecurityR\bsecurity\x12U\n" +
-	"\x0fworker_counters\x18- \x03(\v2,.millrace.v1.StatusReply.WorkerCountersEntryR\x0eworkerCounters\x12\x1b\n" +
+	" \x03(\v2\x17.millrace.v2.BuildCountR\x06builds\x124\n" +
+	"\bfeatures\x18\v \x03(\v2\x18.millrace.v2.UsedFeatureR\bfeatures\x124\n" +
+	"\bleft_out\x18\x14 \x03(\v2\x19.millrace.v2.MountLeftOutR\aleftOut\x12:\n" +
+	"\fufs_troubles\x18\x1e \x03(\v2\x17.millrace.v2.UFSTroubleR\vufsTroubles\x120\n" +
+	"\bgateways\x18\x1f \x03(\v2\x14.millrace.v2.GatewayR\bgateways\x12-\n" +
+	"\x05rules\x18P \x03(\v2\x17.millrace.v2.RuleStatusR\x05rules\x127\n" +
+	"\bsecurity\x18Z \x03(\v2\x1b.millrace.v2.MemberSecurityR\bsecurity\x12U\n" +
+	"\x0fworker_counters\x18- \x03(\v2,.millrace.v2.StatusReply.WorkerCountersEntryR\x0eworkerCounters\x12\x1b\n" +
 	"\told_image\x18\f \x01(\tR\boldImage\x12U\n" +
-	"\x0fdamaged_masters\x18\r \x03(\v2,.millrace.v1.StatusReply.DamagedMastersEntryR\x0edamagedMasters\x12L\n" +
-	"\fmaster_disks\x18\x0e \x03(\v2).millrace.v1.StatusReply.MasterDisksEntryR\vmasterDisks\x121\n" +
-	"\x06native\x18d \x01(\v2\x19.millrace.v1.NativeHealthR\x06native\x1aX\n" +
+	"\x0fdamaged_masters\x18\r \x03(\v2,.millrace.v2.StatusReply.DamagedMastersEntryR\x0edamagedMasters\x12L\n" +
+	"\fmaster_disks\x18\x0e \x03(\v2).millrace.v2.StatusReply.MasterDisksEntryR\vmasterDisks\x121\n" +
+	"\x06native\x18d \x01(\v2\x19.millrace.v2.NativeHealthR\x06native\x1aX\n" +
 	"\x13WorkerCountersEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12+\n" +
-	"\x05value\x18\x02 \x01(\v2\x15.millrace.v1.CountersR\x05value:\x028\x01\x1aA\n" +
+	"\x05value\x18\x02 \x01(\v2\x15.millrace.v2.CountersR\x05value:\x028\x01\x1aA\n" +
 	"\x13DamagedMastersEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a>\n" +
@@ -3676,17 +3656,17 @@ const file_master_proto_rawDesc = "" +
 	"\aversion\x18\x03 \x01(\tR\aversion\"d\n" +
 	"\fMountLeftOut\x12\x14\n" +
 	"\x05mount\x18\x01 \x01(\fR\x05mount\x12*\n" +
-	"\x05names\x18\x02 \x03(\v2\x14.millrace.v1.LeftOutR\x05names\x12\x12\n" +
+	"\x05names\x18\x02 \x03(\v2\x14.millrace.v2.LeftOutR\x05names\x12\x12\n" +
 	"\x04more\x18\x03 \x01(\bR\x04more\"\x0e\n" +
 	"\fWatchRequest\"\x86\x02\n" +
 	"\n" +
 	"Membership\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x124\n" +
-	"\tplacement\x18\x02 \x01(\v2\x16.millrace.v1.PlacementR\tplacement\x121\n" +
-	"\aworkers\x18\x03 \x03(\v2\x17.millrace.v1.WorkerInfoR\aworkers\x12%\n" +
+	"\tplacement\x18\x02 \x01(\v2\x16.millrace.v2.PlacementR\tplacement\x121\n" +
+	"\aworkers\x18\x03 \x03(\v2\x17.millrace.v2.WorkerInfoR\aworkers\x12%\n" +
 	"\x0emounts_version\x18\x04 \x01(\x04R\rmountsVersion\x12'\n" +
-	"\x03hot\x18\x05 \x03(\v2\x15.millrace.v1.HotBlockR\x03hot\x12 \n" +
+	"\x03hot\x18\x05 \x03(\v2\x15.millrace.v2.HotBlockR\x03hot\x12 \n" +
 	"\fhot_valid_ms\x18\x06 \x01(\x03R\n" +
 	"hotValidMs\"S\n" +
 	"\bHotBlock\x12\x17\n" +
@@ -3695,10 +3675,10 @@ const file_master_proto_rawDesc = "" +
 	"\aservers\x18\x03 \x01(\rR\aservers\"\xa8\x02\n" +
 	"\x13ReportClientRequest\x12\x1b\n" +
 	"\tclient_id\x18\x01 \x01(\tR\bclientId\x121\n" +
-	"\bcounters\x18\x02 \x01(\v2\x15.millrace.v1.CountersR\bcounters\x12(\n" +
-	"\x05build\x18\x03 \x01(\v2\x12.millrace.v1.BuildR\x05build\x12.\n" +
-	"\agateway\x18\x04 \x01(\v2\x14.millrace.v1.GatewayR\agateway\x12-\n" +
-	"\x05mount\x18\x14 \x01(\v2\x17.millrace.v1.MountPlaceR\x05mount\x12!\n" +
+	"\bcounters\x18\x02 \x01(\v2\x15.millrace.v2.CountersR\bcounters\x12(\n" +
+	"\x05build\x18\x03 \x01(\v2\x12.millrace.v2.BuildR\x05build\x12.\n" +
+	"\agateway\x18\x04 \x01(\v2\x14.millrace.v2.GatewayR\agateway\x12-\n" +
+	"\x05mount\x18\x14 \x01(\v2\x17.millrace.v2.MountPlaceR\x05mount\x12!\n" +
 	"\fpassed_bytes\x18\x15 \x01(\x03R\vpassedBytes\x12\x15\n" +
 	"\x06age_ms\x18\x16 \x01(\x03R\x05ageMs\"J\n" +
 	"\n" +
@@ -3719,34 +3699,34 @@ const file_master_proto_rawDesc = "" +
 	"\tworker_id\x18\x01 \x01(\tR\bworkerId\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x02 \x01(\tR\tclusterId\x12:\n" +
-	"\taddresses\x18\x03 \x01(\v2\x1c.millrace.v1.WorkerAddressesR\taddresses\x12%\n" +
+	"\taddresses\x18\x03 \x01(\v2\x1c.millrace.v2.WorkerAddressesR\taddresses\x12%\n" +
 	"\x0ecapacity_bytes\x18\x04 \x01(\x03R\rcapacityBytes\x12,\n" +
 	"\x12smallest_dir_bytes\x18\x05 \x01(\x03R\x10smallestDirBytes\x12(\n" +
-	"\x05build\x18\x06 \x01(\v2\x12.millrace.v1.BuildR\x05build\"\xbb\x01\n" +
+	"\x05build\x18\x06 \x01(\v2\x12.millrace.v2.BuildR\x05build\"\xbb\x01\n" +
 	"\rRegisterReply\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x124\n" +
-	"\tplacement\x18\x02 \x01(\v2\x16.millrace.v1.PlacementR\tplacement\x12+\n" +
-	"\x06mounts\x18\x03 \x01(\v2\x13.millrace.v1.MountsR\x06mounts\x12(\n" +
-	"\x05rules\x18P \x01(\v2\x12.millrace.v1.RulesR\x05rules\"\xc7\x05\n" +
+	"\tplacement\x18\x02 \x01(\v2\x16.millrace.v2.PlacementR\tplacement\x12+\n" +
+	"\x06mounts\x18\x03 \x01(\v2\x13.millrace.v2.MountsR\x06mounts\x12(\n" +
+	"\x05rules\x18P \x01(\v2\x12.millrace.v2.RulesR\x05rules\"\xc7\x05\n" +
 	"\x10HeartbeatRequest\x12\x1b\n" +
 	"\tworker_id\x18\x01 \x01(\tR\bworkerId\x12\x1f\n" +
 	"\vstart_epoch\x18\x02 \x01(\x04R\n" +
 	"startEpoch\x12:\n" +
-	"\taddresses\x18\x03 \x01(\v2\x1c.millrace.v1.WorkerAddressesR\taddresses\x12'\n" +
-	"\x05tiers\x18\x04 \x03(\v2\x11.millrace.v1.TierR\x05tiers\x121\n" +
-	"\bcounters\x18\x05 \x01(\v2\x15.millrace.v1.CountersR\bcounters\x12%\n" +
+	"\taddresses\x18\x03 \x01(\v2\x1c.millrace.v2.WorkerAddressesR\taddresses\x12'\n" +
+	"\x05tiers\x18\x04 \x03(\v2\x11.millrace.v2.TierR\x05tiers\x121\n" +
+	"\bcounters\x18\x05 \x01(\v2\x15.millrace.v2.CountersR\bcounters\x12%\n" +
 	"\x0emounts_version\x18\x06 \x01(\x04R\rmountsVersion\x12'\n" +
 	"\x0fplacement_epoch\x18\a \x01(\x04R\x0eplacementEpoch\x12\x18\n" +
 	"\aleaving\x18\b \x01(\bR\aleaving\x120\n" +
-	"\ahottest\x18\t \x03(\v2\x16.millrace.v1.BlockHeatR\ahottest\x12(\n" +
+	"\ahottest\x18\t \x03(\v2\x16.millrace.v2.BlockHeatR\ahottest\x12(\n" +
 	"\x05build\x18\n" +
-	" \x01(\v2\x12.millrace.v1.BuildR\x05build\x12:\n" +
-	"\fufs_troubles\x18\x1e \x03(\v2\x17.millrace.v1.UFSTroubleR\vufsTroubles\x12#\n" +
+	" \x01(\v2\x12.millrace.v2.BuildR\x05build\x12:\n" +
+	"\fufs_troubles\x18\x1e \x03(\v2\x17.millrace.v2.UFSTroubleR\vufsTroubles\x12#\n" +
 	"\rrules_version\x18P \x01(\x04R\frulesVersion\x127\n" +
-	"\bsecurity\x18Z \x01(\v2\x1b.millrace.v1.MemberSecurityR\bsecurity\x121\n" +
-	"\x06writes\x18\v \x01(\v2\x19.millrace.v1.WorkerWritesR\x06writes\x12,\n" +
-	"\x04seen\x18\f \x01(\v2\x18.millrace.v1.HistoryMarkR\x04seen\x12\x1c\n" +
+	"\bsecurity\x18Z \x01(\v2\x1b.millrace.v2.MemberSecurityR\bsecurity\x121\n" +
+	"\x06writes\x18\v \x01(\v2\x19.millrace.v2.WorkerWritesR\x06writes\x12,\n" +
+	"\x04seen\x18\f \x01(\v2\x18.millrace.v2.HistoryMarkR\x04seen\x12\x1c\n" +
 	"\tduplicate\x18\r \x01(\bR\tduplicate\"X\n" +
 	"\vHistoryMark\x12\x1d\n" +
 	"\n" +
@@ -3757,25 +3737,24 @@ const file_master_proto_rawDesc = "" +
 	"\tworker_id\x18\x01 \x01(\tR\bworkerId\x12\x1f\n" +
 	"\vstart_epoch\x18\x02 \x01(\x04R\n" +
 	"startEpoch\x12,\n" +
-	"\x04seen\x18\x03 \x01(\v2\x18.millrace.v1.HistoryMarkR\x04seen\"N\n" +
+	"\x04seen\x18\x03 \x01(\v2\x18.millrace.v2.HistoryMarkR\x04seen\"N\n" +
 	"\tBlockHeat\x12\x17\n" +
 	"\afile_id\x18\x01 \x01(\fR\x06fileId\x12\x14\n" +
 	"\x05index\x18\x02 \x01(\rR\x05index\x12\x12\n" +
-	"\x04rate\x18\x03 \x01(\x03R\x04rate\"\xa1\x03\n" +
+	"\x04rate\x18\x03 \x01(\x03R\x04rate\"\xfa\x02\n" +
 	"\x0eHeartbeatReply\x12\x1e\n" +
 	"\n" +
 	"registered\x18\x01 \x01(\bR\n" +
 	"registered\x12\x1b\n" +
 	"\tneed_full\x18\x02 \x01(\bR\bneedFull\x12+\n" +
-	"\x06mounts\x18\x03 \x01(\v2\x13.millrace.v1.MountsR\x06mounts\x124\n" +
-	"\tplacement\x18\x04 \x01(\v2\x16.millrace.v1.PlacementR\tplacement\x12\x1d\n" +
+	"\x06mounts\x18\x03 \x01(\v2\x13.millrace.v2.MountsR\x06mounts\x124\n" +
+	"\tplacement\x18\x04 \x01(\v2\x16.millrace.v2.PlacementR\tplacement\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x05 \x01(\tR\tclusterId\x12\x1b\n" +
 	"\tmaster_id\x18\x06 \x01(\tR\bmasterId\x124\n" +
-	"\amasters\x18\a \x03(\v2\x1a.millrace.v1.MasterAddressR\amasters\x12%\n" +
-	"\x0echecks_history\x18\b \x01(\bR\rchecksHistory\x12,\n" +
-	"\x04mark\x18\t \x01(\v2\x18.millrace.v1.HistoryMarkR\x04mark\x12(\n" +
-	"\x05rules\x18P \x01(\v2\x12.millrace.v1.RulesR\x05rules\"3\n" +
+	"\amasters\x18\a \x03(\v2\x1a.millrace.v2.MasterAddressR\amasters\x12,\n" +
+	"\x04mark\x18\t \x01(\v2\x18.millrace.v2.HistoryMarkR\x04mark\x12(\n" +
+	"\x05rules\x18P \x01(\v2\x12.millrace.v2.RulesR\x05rules\"3\n" +
 	"\rMasterAddress\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04grpc\x18\x02 \x01(\tR\x04grpc\"\xf4\x01\n" +
@@ -3793,28 +3772,28 @@ const file_master_proto_rawDesc = "" +
 	"\x11ReportBlocksReply\x12\x1b\n" +
 	"\tneed_full\x18\x01 \x01(\bR\bneedFull2\xda\x03\n" +
 	"\x10NamespaceService\x128\n" +
-	"\x04Stat\x12\x18.millrace.v1.StatRequest\x1a\x16.millrace.v1.StatReply\x12:\n" +
-	"\x04List\x12\x18.millrace.v1.ListRequest\x1a\x16.millrace.v1.ListReply0\x01\x12>\n" +
-	"\x06Locate\x12\x1a.millrace.v1.LocateRequest\x1a\x18.millrace.v1.LocateReply\x12;\n" +
-	"\x05Usage\x12\x19.millrace.v1.UsageRequest\x1a\x17.millrace.v1.UsageReply\x128\n" +
-	"\x04Free\x12\x18.millrace.v1.FreeRequest\x1a\x16.millrace.v1.FreeReply\x12>\n" +
-	"\x06Expire\x12\x1a.millrace.v1.ExpireRequest\x1a\x18.millrace.v1.ExpireReply\x12Y\n" +
-	"\x0fAuthorizeTicket\x12#.millrace.v1.AuthorizeTicketRequest\x1a!.millrace.v1.AuthorizeTicketReply2\x98\x02\n" +
+	"\x04Stat\x12\x18.millrace.v2.StatRequest\x1a\x16.millrace.v2.StatReply\x12:\n" +
+	"\x04List\x12\x18.millrace.v2.ListRequest\x1a\x16.millrace.v2.ListReply0\x01\x12>\n" +
+	"\x06Locate\x12\x1a.millrace.v2.LocateRequest\x1a\x18.millrace.v2.LocateReply\x12;\n" +
+	"\x05Usage\x12\x19.millrace.v2.UsageRequest\x1a\x17.millrace.v2.UsageReply\x128\n" +
+	"\x04Free\x12\x18.millrace.v2.FreeRequest\x1a\x16.millrace.v2.FreeReply\x12>\n" +
+	"\x06Expire\x12\x1a.millrace.v2.ExpireRequest\x1a\x18.millrace.v2.ExpireReply\x12Y\n" +
+	"\x0fAuthorizeTicket\x12#.millrace.v2.AuthorizeTicketRequest\x1a!.millrace.v2.AuthorizeTicketReply2\x98\x02\n" +
 	"\n" +
 	"UFSService\x12>\n" +
-	"\x06AddUFS\x12\x1a.millrace.v1.AddUFSRequest\x1a\x18.millrace.v1.AddUFSReply\x12A\n" +
-	"\aListUFS\x12\x1b.millrace.v1.ListUFSRequest\x1a\x19.millrace.v1.ListUFSReply\x12G\n" +
-	"\tRemoveUFS\x12\x1d.millrace.v1.RemoveUFSRequest\x1a\x1b.millrace.v1.RemoveUFSReply\x12>\n" +
-	"\x06SetUFS\x12\x1a.millrace.v1.SetUFSRequest\x1a\x18.millrace.v1.SetUFSReply2\xa7\x02\n" +
+	"\x06AddUFS\x12\x1a.millrace.v2.AddUFSRequest\x1a\x18.millrace.v2.AddUFSReply\x12A\n" +
+	"\aListUFS\x12\x1b.millrace.v2.ListUFSRequest\x1a\x19.millrace.v2.ListUFSReply\x12G\n" +
+	"\tRemoveUFS\x12\x1d.millrace.v2.RemoveUFSRequest\x1a\x1b.millrace.v2.RemoveUFSReply\x12>\n" +
+	"\x06SetUFS\x12\x1a.millrace.v2.SetUFSRequest\x1a\x18.millrace.v2.SetUFSReply2\xa7\x02\n" +
 	"\x0eClusterService\x12>\n" +
-	"\x06Status\x12\x1a.millrace.v1.StatusRequest\x1a\x18.millrace.v1.StatusReply\x12=\n" +
-	"\x05Watch\x12\x19.millrace.v1.WatchRequest\x1a\x17.millrace.v1.Membership0\x01\x12D\n" +
-	"\bCheckUFS\x12\x1c.millrace.v1.CheckUFSRequest\x1a\x1a.millrace.v1.CheckUFSReply\x12P\n" +
-	"\fReportClient\x12 .millrace.v1.ReportClientRequest\x1a\x1e.millrace.v1.ReportClientReply2\xf8\x01\n" +
+	"\x06Status\x12\x1a.millrace.v2.StatusRequest\x1a\x18.millrace.v2.StatusReply\x12=\n" +
+	"\x05Watch\x12\x19.millrace.v2.WatchRequest\x1a\x17.millrace.v2.Membership0\x01\x12D\n" +
+	"\bCheckUFS\x12\x1c.millrace.v2.CheckUFSRequest\x1a\x1a.millrace.v2.CheckUFSReply\x12P\n" +
+	"\fReportClient\x12 .millrace.v2.ReportClientRequest\x1a\x1e.millrace.v2.ReportClientReply2\xf8\x01\n" +
 	"\x15WorkerRegistryService\x12D\n" +
-	"\bRegister\x12\x1c.millrace.v1.RegisterRequest\x1a\x1a.millrace.v1.RegisterReply\x12G\n" +
-	"\tHeartbeat\x12\x1d.millrace.v1.HeartbeatRequest\x1a\x1b.millrace.v1.HeartbeatReply\x12P\n" +
-	"\fReportBlocks\x12 .millrace.v1.ReportBlocksRequest\x1a\x1e.millrace.v1.ReportBlocksReplyB\x0eZ\fmillrace/apib\x06proto3"
+	"\bRegister\x12\x1c.millrace.v2.RegisterRequest\x1a\x1a.millrace.v2.RegisterReply\x12G\n" +
+	"\tHeartbeat\x12\x1d.millrace.v2.HeartbeatRequest\x1a\x1b.millrace.v2.HeartbeatReply\x12P\n" +
+	"\fReportBlocks\x12 .millrace.v2.ReportBlocksRequest\x1a\x1e.millrace.v2.ReportBlocksReplyB\x0eZ\fmillrace/apib\x06proto3"
 
 var (
 	file_master_proto_rawDescOnce sync.Once
@@ -3830,173 +3809,173 @@ func file_master_proto_rawDescGZIP() []byte {
 
 var file_master_proto_msgTypes = make([]protoimpl.MessageInfo, 55)
 var file_master_proto_goTypes = []any{
-	(*AuthorizeTicketRequest)(nil), // 0: millrace.v1.AuthorizeTicketRequest
-	(*AuthorizeTicketReply)(nil),   // 1: millrace.v1.AuthorizeTicketReply
-	(*ExpireRequest)(nil),          // 2: millrace.v1.ExpireRequest
-	(*ExpireReply)(nil),            // 3: millrace.v1.ExpireReply
-	(*StatRequest)(nil),            // 4: millrace.v1.StatRequest
-	(*StatReply)(nil),              // 5: millrace.v1.StatReply
-	(*ListRequest)(nil),            // 6: millrace.v1.ListRequest
-	(*ListPart)(nil),               // 7: millrace.v1.ListPart
-	(*ListReply)(nil),              // 8: millrace.v1.ListReply
-	(*LeftOut)(nil),                // 9: millrace.v1.LeftOut
-	(*LocateRequest)(nil),          // 10: millrace.v1.LocateRequest
-	(*BlockLocation)(nil),          // 11: millrace.v1.BlockLocation
-	(*LocateReply)(nil),            // 12: millrace.v1.LocateReply
-	(*UsageRequest)(nil),           // 13: millrace.v1.UsageRequest
-	(*UsageReply)(nil),             // 14: millrace.v1.UsageReply
-	(*FreeRequest)(nil),            // 15: millrace.v1.FreeRequest
-	(*FreeReply)(nil),              // 16: millrace.v1.FreeReply
-	(*AddUFSRequest)(nil),          // 17: millrace.v1.AddUFSRequest
-	(*AddUFSReply)(nil),            // 18: millrace.v1.AddUFSReply
-	(*ListUFSRequest)(nil),         // 19: millrace.v1.ListUFSRequest
-	(*ListUFSReply)(nil),           // 20: millrace.v1.ListUFSReply
-	(*RemoveUFSRequest)(nil),       // 21: millrace.v1.RemoveUFSRequest
-	(*RemoveUFSReply)(nil),         // 22: millrace.v1.RemoveUFSReply
-	(*SetUFSRequest)(nil),          // 23: millrace.v1.SetUFSRequest
-	(*SetUFSReply)(nil),            // 24: millrace.v1.SetUFSReply
-	(*CheckUFSRequest)(nil),        // 25: millrace.v1.CheckUFSRequest
-	(*CheckUFSReply)(nil),          // 26: millrace.v1.CheckUFSReply
-	(*StatusRequest)(nil),          // 27: millrace.v1.StatusRequest
-	(*MasterInfo)(nil),             // 28: millrace.v1.MasterInfo
-	(*StatusReply)(nil),            // 29: millrace.v1.StatusReply
-	(*BuildCount)(nil),             // 30: millrace.v1.BuildCount
-	(*UsedFeature)(nil),            // 31: millrace.v1.UsedFeature
-	(*MountLeftOut)(nil),           // 32: millrace.v1.MountLeftOut
-	(*WatchRequest)(nil),           // 33: millrace.v1.WatchRequest
-	(*Membership)(nil),             // 34: millrace.v1.Membership
-	(*HotBlock)(nil),               // 35: millrace.v1.HotBlock
-	(*ReportClientRequest)(nil),    // 36: millrace.v1.ReportClientRequest
-	(*MountPlace)(nil),             // 37: millrace.v1.MountPlace
-	(*Gateway)(nil),                // 38: millrace.v1.Gateway
-	(*ReportClientReply)(nil),      // 39: millrace.v1.ReportClientReply
-	(*RegisterRequest)(nil),        // 40: millrace.v1.RegisterRequest
-	(*RegisterReply)(nil),          // 41: millrace.v1.RegisterReply
-	(*HeartbeatRequest)(nil),       // 42: millrace.v1.HeartbeatRequest
-	(*HistoryMark)(nil),            // 43: millrace.v1.HistoryMark
-	(*WorkerRun)(nil),              // 44: millrace.v1.WorkerRun
-	(*BlockHeat)(nil),              // 45: millrace.v1.BlockHeat
-	(*HeartbeatReply)(nil),         // 46: millrace.v1.HeartbeatReply
-	(*MasterAddress)(nil),          // 47: millrace.v1.MasterAddress
-	(*ReportBlocksRequest)(nil),    // 48: millrace.v1.ReportBlocksRequest
-	(*ReportBlocksReply)(nil),      // 49: millrace.v1.ReportBlocksReply
-	nil,                            // 50: millrace.v1.AddUFSRequest.OptionsEntry
-	nil,                            // 51: millrace.v1.SetUFSRequest.OptionsEntry
-	nil,                            // 52: millrace.v1.StatusReply.WorkerCountersEntry
-	nil,                            // 53: millrace.v1.StatusReply.DamagedMastersEntry
-	nil,                            // 54: millrace.v1.StatusReply.MasterDisksEntry
-	(*Entry)(nil),                  // 55: millrace.v1.Entry
-	(*ClientParts)(nil),            // 56: millrace.v1.ClientParts
-	(*UFSMount)(nil),               // 57: millrace.v1.UFSMount
-	(*Mounts)(nil),                 // 58: millrace.v1.Mounts
-	(*UFSTrouble)(nil),             // 59: millrace.v1.UFSTrouble
-	(*WorkerInfo)(nil),             // 60: millrace.v1.WorkerInfo
-	(*Counters)(nil),               // 61: millrace.v1.Counters
-	(*RuleStatus)(nil),             // 62: millrace.v1.RuleStatus
-	(*MemberSecurity)(nil),         // 63: millrace.v1.MemberSecurity
-	(*NativeHealth)(nil),           // 64: millrace.v1.NativeHealth
-	(*Placement)(nil),              // 65: millrace.v1.Placement
-	(*Build)(nil),                  // 66: millrace.v1.Build
-	(*WorkerAddresses)(nil),        // 67: millrace.v1.WorkerAddresses
-	(*Rules)(nil),                  // 68: millrace.v1.Rules
-	(*Tier)(nil),                   // 69: millrace.v1.Tier
-	(*WorkerWrites)(nil),           // 70: millrace.v1.WorkerWrites
+	(*AuthorizeTicketRequest)(nil), // 0: millrace.v2.AuthorizeTicketRequest
+	(*AuthorizeTicketReply)(nil),   // 1: millrace.v2.AuthorizeTicketReply
+	(*ExpireRequest)(nil),          // 2: millrace.v2.ExpireRequest
+	(*ExpireReply)(nil),            // 3: millrace.v2.ExpireReply
+	(*StatRequest)(nil),            // 4: millrace.v2.StatRequest
+	(*StatReply)(nil),              // 5: millrace.v2.StatReply
+	(*ListRequest)(nil),            // 6: millrace.v2.ListRequest
+	(*ListPart)(nil),               // 7: millrace.v2.ListPart
+	(*ListReply)(nil),              // 8: millrace.v2.ListReply
+	(*LeftOut)(nil),                // 9: millrace.v2.LeftOut
+	(*LocateRequest)(nil),          // 10: millrace.v2.LocateRequest
+	(*BlockLocation)(nil),          // 11: millrace.v2.BlockLocation
+	(*LocateReply)(nil),            // 12: millrace.v2.LocateReply
+	(*UsageRequest)(nil),           // 13: millrace.v2.UsageRequest
+	(*UsageReply)(nil),             // 14: millrace.v2.UsageReply
+	(*FreeRequest)(nil),            // 15: millrace.v2.FreeRequest
+	(*FreeReply)(nil),              // 16: millrace.v2.FreeReply
+	(*AddUFSRequest)(nil),          // 17: millrace.v2.AddUFSRequest
+	(*AddUFSReply)(nil),            // 18: millrace.v2.AddUFSReply
+	(*ListUFSRequest)(nil),         // 19: millrace.v2.ListUFSRequest
+	(*ListUFSReply)(nil),           // 20: millrace.v2.ListUFSReply
+	(*RemoveUFSRequest)(nil),       // 21: millrace.v2.RemoveUFSRequest
+	(*RemoveUFSReply)(nil),         // 22: millrace.v2.RemoveUFSReply
+	(*SetUFSRequest)(nil),          // 23: millrace.v2.SetUFSRequest
+	(*SetUFSReply)(nil),            // 24: millrace.v2.SetUFSReply
+	(*CheckUFSRequest)(nil),        // 25: millrace.v2.CheckUFSRequest
+	(*CheckUFSReply)(nil),          // 26: millrace.v2.CheckUFSReply
+	(*StatusRequest)(nil),          // 27: millrace.v2.StatusRequest
+	(*MasterInfo)(nil),             // 28: millrace.v2.MasterInfo
+	(*StatusReply)(nil),            // 29: millrace.v2.StatusReply
+	(*BuildCount)(nil),             // 30: millrace.v2.BuildCount
+	(*UsedFeature)(nil),            // 31: millrace.v2.UsedFeature
+	(*MountLeftOut)(nil),           // 32: millrace.v2.MountLeftOut
+	(*WatchRequest)(nil),           // 33: millrace.v2.WatchRequest
+	(*Membership)(nil),             // 34: millrace.v2.Membership
+	(*HotBlock)(nil),               // 35: millrace.v2.HotBlock
+	(*ReportClientRequest)(nil),    // 36: millrace.v2.ReportClientRequest
+	(*MountPlace)(nil),             // 37: millrace.v2.MountPlace
+	(*Gateway)(nil),                // 38: millrace.v2.Gateway
+	(*ReportClientReply)(nil),      // 39: millrace.v2.ReportClientReply
+	(*RegisterRequest)(nil),        // 40: millrace.v2.RegisterRequest
+	(*RegisterReply)(nil),          // 41: millrace.v2.RegisterReply
+	(*HeartbeatRequest)(nil),       // 42: millrace.v2.HeartbeatRequest
+	(*HistoryMark)(nil),            // 43: millrace.v2.HistoryMark
+	(*WorkerRun)(nil),              // 44: millrace.v2.WorkerRun
+	(*BlockHeat)(nil),              // 45: millrace.v2.BlockHeat
+	(*HeartbeatReply)(nil),         // 46: millrace.v2.HeartbeatReply
+	(*MasterAddress)(nil),          // 47: millrace.v2.MasterAddress
+	(*ReportBlocksRequest)(nil),    // 48: millrace.v2.ReportBlocksRequest
+	(*ReportBlocksReply)(nil),      // 49: millrace.v2.ReportBlocksReply
+	nil,                            // 50: millrace.v2.AddUFSRequest.OptionsEntry
+	nil,                            // 51: millrace.v2.SetUFSRequest.OptionsEntry
+	nil,                            // 52: millrace.v2.StatusReply.WorkerCountersEntry
+	nil,                            // 53: millrace.v2.StatusReply.DamagedMastersEntry
+	nil,                            // 54: millrace.v2.StatusReply.MasterDisksEntry
+	(*Entry)(nil),                  // 55: millrace.v2.Entry
+	(*ClientParts)(nil),            // 56: millrace.v2.ClientParts
+	(*UFSMount)(nil),               // 57: millrace.v2.UFSMount
+	(*Mounts)(nil),                 // 58: millrace.v2.Mounts
+	(*UFSTrouble)(nil),             // 59: millrace.v2.UFSTrouble
+	(*WorkerInfo)(nil),             // 60: millrace.v2.WorkerInfo
+	(*Counters)(nil),               // 61: millrace.v2.Counters
+	(*RuleStatus)(nil),             // 62: millrace.v2.RuleStatus
+	(*MemberSecurity)(nil),         // 63: millrace.v2.MemberSecurity
+	(*NativeHealth)(nil),           // 64: millrace.v2.NativeHealth
+	(*Placement)(nil),              // 65: millrace.v2.Placement
+	(*Build)(nil),                  // 66: millrace.v2.Build
+	(*WorkerAddresses)(nil),        // 67: millrace.v2.WorkerAddresses
+	(*Rules)(nil),                  // 68: millrace.v2.Rules
+	(*Tier)(nil),                   // 69: millrace.v2.Tier
+	(*WorkerWrites)(nil),           // 70: millrace.v2.WorkerWrites
 }
 var file_master_proto_depIdxs = []int32{
-	55, // 0: millrace.v1.StatReply.entry:type_name -> millrace.v1.Entry
-	56, // 1: millrace.v1.StatReply.parts:type_name -> millrace.v1.ClientParts
-	7,  // 2: millrace.v1.ListRequest.part:type_name -> millrace.v1.ListPart
-	55, // 3: millrace.v1.ListReply.entries:type_name -> millrace.v1.Entry
-	9,  // 4: millrace.v1.ListReply.left_out:type_name -> millrace.v1.LeftOut
-	55, // 5: millrace.v1.LocateReply.entry:type_name -> millrace.v1.Entry
-	11, // 6: millrace.v1.LocateReply.blocks:type_name -> millrace.v1.BlockLocation
-	9,  // 7: millrace.v1.UsageReply.left_out:type_name -> millrace.v1.LeftOut
-	50, // 8: millrace.v1.AddUFSRequest.options:type_name -> millrace.v1.AddUFSRequest.OptionsEntry
-	57, // 9: millrace.v1.AddUFSReply.mount:type_name -> millrace.v1.UFSMount
-	58, // 10: millrace.v1.ListUFSReply.mounts:type_name -> millrace.v1.Mounts
-	51, // 11: millrace.v1.SetUFSRequest.options:type_name -> millrace.v1.SetUFSRequest.OptionsEntry
-	57, // 12: millrace.v1.SetUFSReply.mount:type_name -> millrace.v1.UFSMount
-	59, // 13: millrace.v1.CheckUFSReply.troubles:type_name -> millrace.v1.UFSTrouble
-	28, // 14: millrace.v1.StatusReply.masters:type_name -> millrace.v1.MasterInfo
-	60, // 15: millrace.v1.StatusReply.workers:type_name -> millrace.v1.WorkerInfo
-	58, // 16: millrace.v1.StatusReply.mounts:type_name -> millrace.v1.Mounts
-	61, // 17: millrace.v1.StatusReply.counters:type_name -> millrace.v1.Counters
-	30, // 18: millrace.v1.StatusReply.builds:type_name -> millrace.v1.BuildCount
-	31, // 19: millrace.v1.StatusReply.features:type_name -> millrace.v1.UsedFeature
-	32, // 20: millrace.v1.StatusReply.left_out:type_name -> millrace.v1.MountLeftOut
-	59, // 21: millrace.v1.StatusReply.ufs_troubles:type_name -> millrace.v1.UFSTrouble
-	38, // 22: millrace.v1.StatusReply.gateways:type_name -> millrace.v1.Gateway
-	62, // 23: millrace.v1.StatusReply.rules:type_name -> millrace.v1.RuleStatus
-	63, // 24: millrace.v1.StatusReply.security:type_name -> millrace.v1.MemberSecurity
-	52, // 25: millrace.v1.StatusReply.worker_counters:type_name -> millrace.v1.StatusReply.WorkerCountersEntry
-	53, // 26: millrace.v1.StatusReply.damaged_masters:type_name -> millrace.v1.StatusReply.DamagedMastersEntry
-	54, // 27: millrace.v1.StatusReply.master_disks:type_name -> millrace.v1.StatusReply.MasterDisksEntry
-	64, // 28: millrace.v1.StatusReply.native:type_name -> millrace.v1.NativeHealth
-	9,  // 29: millrace.v1.MountLeftOut.names:type_name -> millrace.v1.LeftOut
-	65, // 30: millrace.v1.Membership.placement:type_name -> millrace.v1.Placement
-	60, // 31: millrace.v1.Membership.workers:type_name -> millrace.v1.WorkerInfo
-	35, // 32: millrace.v1.Membership.hot:type_name -> millrace.v1.HotBlock
-	61, // 33: millrace.v1.ReportClientRequest.counters:type_name -> millrace.v1.Counters
-	66, // 34: millrace.v1.ReportClientRequest.build:type_name -> millrace.v1.Build
-	38, // 35: millrace.v1.ReportClientRequest.gateway:type_name -> millrace.v1.Gateway
-	37, // 36: millrace.v1.ReportClientRequest.mount:type_name -> millrace.v1.MountPlace
-	67, // 37: millrace.v1.RegisterRequest.addresses:type_name -> millrace.v1.WorkerAddresses
-	66, // 38: millrace.v1.RegisterRequest.build:type_name -> millrace.v1.Build
-	65, // 39: millrace.v1.RegisterReply.placement:type_name -> millrace.v1.Placement
-	58, // 40: millrace.v1.RegisterReply.mounts:type_name -> millrace.v1.Mounts
-	68, // 41: millrace.v1.RegisterReply.rules:type_name -> millrace.v1.Rules
-	67, // 42: millrace.v1.HeartbeatRequest.addresses:type_name -> millrace.v1.WorkerAddresses
-	69, // 43: millrace.v1.HeartbeatRequest.tiers:type_name -> millrace.v1.Tier
-	61, // 44: millrace.v1.HeartbeatRequest.counters:type_name -> millrace.v1.Counters
-	45, // 45: millrace.v1.HeartbeatRequest.hottest:type_name -> millrace.v1.BlockHeat
-	66, // 46: millrace.v1.HeartbeatRequest.build:type_name -> millrace.v1.Build
-	59, // 47: millrace.v1.HeartbeatRequest.ufs_troubles:type_name -> millrace.v1.UFSTrouble
-	63, // 48: millrace.v1.HeartbeatRequest.security:type_name -> millrace.v1.MemberSecurity
-	70, // 49: millrace.v1.HeartbeatRequest.writes:type_name -> millrace.v1.WorkerWrites
-	43, // 50: millrace.v1.HeartbeatRequest.seen:type_name -> millrace.v1.HistoryMark
-	43, // 51: millrace.v1.WorkerRun.seen:type_name -> millrace.v1.HistoryMark
-	58, // 52: millrace.v1.HeartbeatReply.mounts:type_name -> millrace.v1.Mounts
-	65, // 53: millrace.v1.HeartbeatReply.placement:type_name -> millrace.v1.Placement
-	47, // 54: millrace.v1.HeartbeatReply.masters:type_name -> millrace.v1.MasterAddress
-	43, // 55: millrace.v1.HeartbeatReply.mark:type_name -> millrace.v1.HistoryMark
-	68, // 56: millrace.v1.HeartbeatReply.rules:type_name -> millrace.v1.Rules
-	61, // 57: millrace.v1.StatusReply.WorkerCountersEntry.value:type_name -> millrace.v1.Counters
-	4,  // 58: millrace.v1.NamespaceService.Stat:input_type -> millrace.v1.StatRequest
-	6,  // 59: millrace.v1.NamespaceService.List:input_type -> millrace.v1.ListRequest
-	10, // 60: millrace.v1.NamespaceService.Locate:input_type -> millrace.v1.LocateRequest
-	13, // 61: millrace.v1.NamespaceService.Usage:input_type -> millrace.v1.UsageRequest
-	15, // 62: millrace.v1.NamespaceService.Free:input_type -> millrace.v1.FreeRequest
-	2,  // 63: millrace.v1.NamespaceService.Expire:input_type -> millrace.v1.ExpireRequest
-	0,  // 64: millrace.v1.NamespaceService.AuthorizeTicket:input_type -> millrace.v1.AuthorizeTicketRequest
-	17, // 65: millrace.v1.UFSService.AddUFS:input_type -> millrace.v1.AddUFSRequest
-	19, // 66: millrace.v1.UFSService.ListUFS:input_type -> millrace.v1.ListUFSRequest
-	21, // 67: millrace.v1.UFSService.RemoveUFS:input_type -> millrace.v1.RemoveUFSRequest
-	23, // 68: millrace.v1.UFSService.SetUFS:input_type -> millrace.v1.SetUFSRequest
-	27, // 69: millrace.v1.ClusterService.Status:input_type -> millrace.v1.StatusRequest
-	33, // 70: millrace.v1.ClusterService.Watch:input_type -> millrace.v1.WatchRequest
-	25, // 71: millrace.v1.ClusterService.CheckUFS:input_type -> millrace.v1.CheckUFSRequest
-	36, // 72: millrace.v1.ClusterService.ReportClient:input_type -> millrace.v1.ReportClientRequest
-	40, // 73: millrace.v1.WorkerRegistryService.Register:input_type -> millrace.v1.RegisterRequest
-	42, // 74: millrace.v1.WorkerRegistryService.Heartbeat:input_type -> millrace.v1.HeartbeatRequest
-	48, // 75: millrace.v1.WorkerRegistryService.ReportBlocks:input_type -> millrace.v1.ReportBlocksRequest
-	5,  // 76: millrace.v1.NamespaceService.Stat:output_type -> millrace.v1.StatReply
-	8,  // 77: millrace.v1.NamespaceService.List:output_type -> millrace.v1.ListReply
-	12, // 78: millrace.v1.NamespaceService.Locate:output_type -> millrace.v1.LocateReply
-	14, // 79: millrace.v1.NamespaceService.Usage:output_type -> millrace.v1.UsageReply
-	16, // 80: millrace.v1.NamespaceService.Free:output_type -> millrace.v1.FreeReply
-	3,  // 81: millrace.v1.NamespaceService.Expire:output_type -> millrace.v1.ExpireReply
-	1,  // 82: millrace.v1.NamespaceService.AuthorizeTicket:output_type -> millrace.v1.AuthorizeTicketReply
-	18, // 83: millrace.v1.UFSService.AddUFS:output_type -> millrace.v1.AddUFSReply
-	20, // 84: millrace.v1.UFSService.ListUFS:output_type -> millrace.v1.ListUFSReply
-	22, // 85: millrace.v1.UFSService.RemoveUFS:output_type -> millrace.v1.RemoveUFSReply
-	24, // 86: millrace.v1.UFSService.SetUFS:output_type -> millrace.v1.SetUFSReply
-	29, // 87: millrace.v1.ClusterService.Status:output_type -> millrace.v1.StatusReply
-	34, // 88: millrace.v1.ClusterService.Watch:output_type -> millrace.v1.Membership
-	26, // 89: millrace.v1.ClusterService.CheckUFS:output_type -> millrace.v1.CheckUFSReply
-	39, // 90: millrace.v1.ClusterService.ReportClient:output_type -> millrace.v1.ReportClientReply
-	41, // 91: millrace.v1.WorkerRegistryService.Register:output_type -> millrace.v1.RegisterReply
-	46, // 92: millrace.v1.WorkerRegistryService.Heartbeat:output_type -> millrace.v1.HeartbeatReply
-	49, // 93: millrace.v1.WorkerRegistryService.ReportBlocks:output_type -> millrace.v1.ReportBlocksReply
+	55, // 0: millrace.v2.StatReply.entry:type_name -> millrace.v2.Entry
+	56, // 1: millrace.v2.StatReply.parts:type_name -> millrace.v2.ClientParts
+	7,  // 2: millrace.v2.ListRequest.part:type_name -> millrace.v2.ListPart
+	55, // 3: millrace.v2.ListReply.entries:type_name -> millrace.v2.Entry
+	9,  // 4: millrace.v2.ListReply.left_out:type_name -> millrace.v2.LeftOut
+	55, // 5: millrace.v2.LocateReply.entry:type_name -> millrace.v2.Entry
+	11, // 6: millrace.v2.LocateReply.blocks:type_name -> millrace.v2.BlockLocation
+	9,  // 7: millrace.v2.UsageReply.left_out:type_name -> millrace.v2.LeftOut
+	50, // 8: millrace.v2.AddUFSRequest.options:type_name -> millrace.v2.AddUFSRequest.OptionsEntry
+	57, // 9: millrace.v2.AddUFSReply.mount:type_name -> millrace.v2.UFSMount
+	58, // 10: millrace.v2.ListUFSReply.mounts:type_name -> millrace.v2.Mounts
+	51, // 11: millrace.v2.SetUFSRequest.options:type_name -> millrace.v2.SetUFSRequest.OptionsEntry
+	57, // 12: millrace.v2.SetUFSReply.mount:type_name -> millrace.v2.UFSMount
+	59, // 13: millrace.v2.CheckUFSReply.troubles:type_name -> millrace.v2.UFSTrouble
+	28, // 14: millrace.v2.StatusReply.masters:type_name -> millrace.v2.MasterInfo
+	60, // 15: millrace.v2.StatusReply.workers:type_name -> millrace.v2.WorkerInfo
+	58, // 16: millrace.v2.StatusReply.mounts:type_name -> millrace.v2.Mounts
+	61, // 17: millrace.v2.StatusReply.counters:type_name -> millrace.v2.Counters
+	30, // 18: millrace.v2.StatusReply.builds:type_name -> millrace.v2.BuildCount
+	31, // 19: millrace.v2.StatusReply.features:type_name -> millrace.v2.UsedFeature
+	32, // 20: millrace.v2.StatusReply.left_out:type_name -> millrace.v2.MountLeftOut
+	59, // 21: millrace.v2.StatusReply.ufs_troubles:type_name -> millrace.v2.UFSTrouble
+	38, // 22: millrace.v2.StatusReply.gateways:type_name -> millrace.v2.Gateway
+	62, // 23: millrace.v2.StatusReply.rules:type_name -> millrace.v2.RuleStatus
+	63, // 24: millrace.v2.StatusReply.security:type_name -> millrace.v2.MemberSecurity
+	52, // 25: millrace.v2.StatusReply.worker_counters:type_name -> millrace.v2.StatusReply.WorkerCountersEntry
+	53, // 26: millrace.v2.StatusReply.damaged_masters:type_name -> millrace.v2.StatusReply.DamagedMastersEntry
+	54, // 27: millrace.v2.StatusReply.master_disks:type_name -> millrace.v2.StatusReply.MasterDisksEntry
+	64, // 28: millrace.v2.StatusReply.native:type_name -> millrace.v2.NativeHealth
+	9,  // 29: millrace.v2.MountLeftOut.names:type_name -> millrace.v2.LeftOut
+	65, // 30: millrace.v2.Membership.placement:type_name -> millrace.v2.Placement
+	60, // 31: millrace.v2.Membership.workers:type_name -> millrace.v2.WorkerInfo
+	35, // 32: millrace.v2.Membership.hot:type_name -> millrace.v2.HotBlock
+	61, // 33: millrace.v2.ReportClientRequest.counters:type_name -> millrace.v2.Counters
+	66, // 34: millrace.v2.ReportClientRequest.build:type_name -> millrace.v2.Build
+	38, // 35: millrace.v2.ReportClientRequest.gateway:type_name -> millrace.v2.Gateway
+	37, // 36: millrace.v2.ReportClientRequest.mount:type_name -> millrace.v2.MountPlace
+	67, // 37: millrace.v2.RegisterRequest.addresses:type_name -> millrace.v2.WorkerAddresses
+	66, // 38: millrace.v2.RegisterRequest.build:type_name -> millrace.v2.Build
+	65, // 39: millrace.v2.RegisterReply.placement:type_name -> millrace.v2.Placement
+	58, // 40: millrace.v2.RegisterReply.mounts:type_name -> millrace.v2.Mounts
+	68, // 41: millrace.v2.RegisterReply.rules:type_name -> millrace.v2.Rules
+	67, // 42: millrace.v2.HeartbeatRequest.addresses:type_name -> millrace.v2.WorkerAddresses
+	69, // 43: millrace.v2.HeartbeatRequest.tiers:type_name -> millrace.v2.Tier
+	61, // 44: millrace.v2.HeartbeatRequest.counters:type_name -> millrace.v2.Counters
+	45, // 45: millrace.v2.HeartbeatRequest.hottest:type_name -> millrace.v2.BlockHeat
+	66, // 46: millrace.v2.HeartbeatRequest.build:type_name -> millrace.v2.Build
+	59, // 47: millrace.v2.HeartbeatRequest.ufs_troubles:type_name -> millrace.v2.UFSTrouble
+	63, // 48: millrace.v2.HeartbeatRequest.security:type_name -> millrace.v2.MemberSecurity
+	70, // 49: millrace.v2.HeartbeatRequest.writes:type_name -> millrace.v2.WorkerWrites
+	43, // 50: millrace.v2.HeartbeatRequest.seen:type_name -> millrace.v2.HistoryMark
+	43, // 51: millrace.v2.WorkerRun.seen:type_name -> millrace.v2.HistoryMark
+	58, // 52: millrace.v2.HeartbeatReply.mounts:type_name -> millrace.v2.Mounts
+	65, // 53: millrace.v2.HeartbeatReply.placement:type_name -> millrace.v2.Placement
+	47, // 54: millrace.v2.HeartbeatReply.masters:type_name -> millrace.v2.MasterAddress
+	43, // 55: millrace.v2.HeartbeatReply.mark:type_name -> millrace.v2.HistoryMark
+	68, // 56: millrace.v2.HeartbeatReply.rules:type_name -> millrace.v2.Rules
+	61, // 57: millrace.v2.StatusReply.WorkerCountersEntry.value:type_name -> millrace.v2.Counters
+	4,  // 58: millrace.v2.NamespaceService.Stat:input_type -> millrace.v2.StatRequest
+	6,  // 59: millrace.v2.NamespaceService.List:input_type -> millrace.v2.ListRequest
+	10, // 60: millrace.v2.NamespaceService.Locate:input_type -> millrace.v2.LocateRequest
+	13, // 61: millrace.v2.NamespaceService.Usage:input_type -> millrace.v2.UsageRequest
+	15, // 62: millrace.v2.NamespaceService.Free:input_type -> millrace.v2.FreeRequest
+	2,  // 63: millrace.v2.NamespaceService.Expire:input_type -> millrace.v2.ExpireRequest
+	0,  // 64: millrace.v2.NamespaceService.AuthorizeTicket:input_type -> millrace.v2.AuthorizeTicketRequest
+	17, // 65: millrace.v2.UFSService.AddUFS:input_type -> millrace.v2.AddUFSRequest
+	19, // 66: millrace.v2.UFSService.ListUFS:input_type -> millrace.v2.ListUFSRequest
+	21, // 67: millrace.v2.UFSService.RemoveUFS:input_type -> millrace.v2.RemoveUFSRequest
+	23, // 68: millrace.v2.UFSService.SetUFS:input_type -> millrace.v2.SetUFSRequest
+	27, // 69: millrace.v2.ClusterService.Status:input_type -> millrace.v2.StatusRequest
+	33, // 70: millrace.v2.ClusterService.Watch:input_type -> millrace.v2.WatchRequest
+	25, // 71: millrace.v2.ClusterService.CheckUFS:input_type -> millrace.v2.CheckUFSRequest
+	36, // 72: millrace.v2.ClusterService.ReportClient:input_type -> millrace.v2.ReportClientRequest
+	40, // 73: millrace.v2.WorkerRegistryService.Register:input_type -> millrace.v2.RegisterRequest
+	42, // 74: millrace.v2.WorkerRegistryService.Heartbeat:input_type -> millrace.v2.HeartbeatRequest
+	48, // 75: millrace.v2.WorkerRegistryService.ReportBlocks:input_type -> millrace.v2.ReportBlocksRequest
+	5,  // 76: millrace.v2.NamespaceService.Stat:output_type -> millrace.v2.StatReply
+	8,  // 77: millrace.v2.NamespaceService.List:output_type -> millrace.v2.ListReply
+	12, // 78: millrace.v2.NamespaceService.Locate:output_type -> millrace.v2.LocateReply
+	14, // 79: millrace.v2.NamespaceService.Usage:output_type -> millrace.v2.UsageReply
+	16, // 80: millrace.v2.NamespaceService.Free:output_type -> millrace.v2.FreeReply
+	3,  // 81: millrace.v2.NamespaceService.Expire:output_type -> millrace.v2.ExpireReply
+	1,  // 82: millrace.v2.NamespaceService.AuthorizeTicket:output_type -> millrace.v2.AuthorizeTicketReply
+	18, // 83: millrace.v2.UFSService.AddUFS:output_type -> millrace.v2.AddUFSReply
+	20, // 84: millrace.v2.UFSService.ListUFS:output_type -> millrace.v2.ListUFSReply
+	22, // 85: millrace.v2.UFSService.RemoveUFS:output_type -> millrace.v2.RemoveUFSReply
+	24, // 86: millrace.v2.UFSService.SetUFS:output_type -> millrace.v2.SetUFSReply
+	29, // 87: millrace.v2.ClusterService.Status:output_type -> millrace.v2.StatusReply
+	34, // 88: millrace.v2.ClusterService.Watch:output_type -> millrace.v2.Membership
+	26, // 89: millrace.v2.ClusterService.CheckUFS:output_type -> millrace.v2.CheckUFSReply
+	39, // 90: millrace.v2.ClusterService.ReportClient:output_type -> millrace.v2.ReportClientReply
+	41, // 91: millrace.v2.WorkerRegistryService.Register:output_type -> millrace.v2.RegisterReply
+	46, // 92: millrace.v2.WorkerRegistryService.Heartbeat:output_type -> millrace.v2.HeartbeatReply
+	49, // 93: millrace.v2.WorkerRegistryService.ReportBlocks:output_type -> millrace.v2.ReportBlocksReply
 	76, // [76:94] is the sub-list for method output_type
 	58, // [58:76] is the sub-list for method input_type
 	58, // [58:58] is the sub-list for extension type_name

@@ -19,13 +19,13 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	NamespaceService_Stat_FullMethodName            = "/millrace.v1.NamespaceService/Stat"
-	NamespaceService_List_FullMethodName            = "/millrace.v1.NamespaceService/List"
-	NamespaceService_Locate_FullMethodName          = "/millrace.v1.NamespaceService/Locate"
-	NamespaceService_Usage_FullMethodName           = "/millrace.v1.NamespaceService/Usage"
-	NamespaceService_Free_FullMethodName            = "/millrace.v1.NamespaceService/Free"
-	NamespaceService_Expire_FullMethodName          = "/millrace.v1.NamespaceService/Expire"
-	NamespaceService_AuthorizeTicket_FullMethodName = "/millrace.v1.NamespaceService/AuthorizeTicket"
+	NamespaceService_Stat_FullMethodName            = "/millrace.v2.NamespaceService/Stat"
+	NamespaceService_List_FullMethodName            = "/millrace.v2.NamespaceService/List"
+	NamespaceService_Locate_FullMethodName          = "/millrace.v2.NamespaceService/Locate"
+	NamespaceService_Usage_FullMethodName           = "/millrace.v2.NamespaceService/Usage"
+	NamespaceService_Free_FullMethodName            = "/millrace.v2.NamespaceService/Free"
+	NamespaceService_Expire_FullMethodName          = "/millrace.v2.NamespaceService/Expire"
+	NamespaceService_AuthorizeTicket_FullMethodName = "/millrace.v2.NamespaceService/AuthorizeTicket"
 )
 
 // NamespaceServiceClient is the client API for NamespaceService service.
@@ -332,7 +332,7 @@ func _NamespaceService_AuthorizeTicket_Handler(srv interface{}, ctx context.Cont
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
 var NamespaceService_ServiceDesc = grpc.ServiceDesc{
-	ServiceName: "millrace.v1.NamespaceService",
+	ServiceName: "millrace.v2.NamespaceService",
 	HandlerType: (*NamespaceServiceServer)(nil),
 	Methods: []grpc.MethodDesc{
 		{
@@ -371,10 +371,10 @@ var NamespaceService_ServiceDesc = grpc.ServiceDesc{
 }
 
 const (
-	UFSService_AddUFS_FullMethodName    = "/millrace.v1.UFSService/AddUFS"
-	UFSService_ListUFS_FullMethodName   = "/millrace.v1.UFSService/ListUFS"
-	UFSService_RemoveUFS_FullMethodName = "/millrace.v1.UFSService/RemoveUFS"
-	UFSService_SetUFS_FullMethodName    = "/millrace.v1.UFSService/SetUFS"
+	UFSService_AddUFS_FullMethodName    = "/millrace.v2.UFSService/AddUFS"
+	UFSService_ListUFS_FullMethodName   = "/millrace.v2.UFSService/ListUFS"
+	UFSService_RemoveUFS_FullMethodName = "/millrace.v2.UFSService/RemoveUFS"
+	UFSService_SetUFS_FullMethodName    = "/millrace.v2.UFSService/SetUFS"
 )
 
 // UFSServiceClient is the client API for UFSService service.
@@ -572,7 +572,7 @@ func _UFSService_SetUFS_Handler(srv interface{}, ctx context.Context, dec func(i
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
 var UFSService_ServiceDesc = grpc.ServiceDesc{
-	ServiceName: "millrace.v1.UFSService",
+	ServiceName: "millrace.v2.UFSService",
 	HandlerType: (*UFSServiceServer)(nil),
 	Methods: []grpc.MethodDesc{
 		{
@@ -597,10 +597,10 @@ var UFSService_ServiceDesc = grpc.ServiceDesc{
 }
 
 const (
-	ClusterService_Status_FullMethodName       = "/millrace.v1.ClusterService/Status"
-	ClusterService_Watch_FullMethodName        = "/millrace.v1.ClusterService/Watch"
-	ClusterService_CheckUFS_FullMethodName     = "/millrace.v1.ClusterService/CheckUFS"
-	ClusterService_ReportClient_FullMethodName = "/millrace.v1.ClusterService/ReportClient"
+	ClusterService_Status_FullMethodName       = "/millrace.v2.ClusterService/Status"
+	ClusterService_Watch_FullMethodName        = "/millrace.v2.ClusterService/Watch"
+	ClusterService_CheckUFS_FullMethodName     = "/millrace.v2.ClusterService/CheckUFS"
+	ClusterService_ReportClient_FullMethodName = "/millrace.v2.ClusterService/ReportClient"
 )
 
 // ClusterServiceClient is the client API for ClusterService service.
@@ -802,7 +802,7 @@ func _ClusterService_ReportClient_Handler(srv interface{}, ctx context.Context, 
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
 var ClusterService_ServiceDesc = grpc.ServiceDesc{
-	ServiceName: "millrace.v1.ClusterService",
+	ServiceName: "millrace.v2.ClusterService",
 	HandlerType: (*ClusterServiceServer)(nil),
 	Methods: []grpc.MethodDesc{
 		{
@@ -829,9 +829,9 @@ var ClusterService_ServiceDesc = grpc.ServiceDesc{
 }
 
 const (
-	WorkerRegistryService_Register_FullMethodName     = "/millrace.v1.WorkerRegistryService/Register"
-	WorkerRegistryService_Heartbeat_FullMethodName    = "/millrace.v1.WorkerRegistryService/Heartbeat"
-	WorkerRegistryService_ReportBlocks_FullMethodName = "/millrace.v1.WorkerRegistryService/ReportBlocks"
+	WorkerRegistryService_Register_FullMethodName     = "/millrace.v2.WorkerRegistryService/Register"
+	WorkerRegistryService_Heartbeat_FullMethodName    = "/millrace.v2.WorkerRegistryService/Heartbeat"
+	WorkerRegistryService_ReportBlocks_FullMethodName = "/millrace.v2.WorkerRegistryService/ReportBlocks"
 )
 
 // WorkerRegistryServiceClient is the client API for WorkerRegistryService service.
@@ -1000,7 +1000,7 @@ func _WorkerRegistryService_ReportBlocks_Handler(srv interface{}, ctx context.Co
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
 var WorkerRegistryService_ServiceDesc = grpc.ServiceDesc{
-	ServiceName: "millrace.v1.WorkerRegistryService",
+	ServiceName: "millrace.v2.WorkerRegistryService",
 	HandlerType: (*WorkerRegistryServiceServer)(nil),
 	Methods: []grpc.MethodDesc{
 		{

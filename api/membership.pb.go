@@ -427,7 +427,7 @@ var File_membership_proto protoreflect.FileDescriptor
 
 const file_membership_proto_rawDesc = "" +
 	"\n" +
-	"\x10membership.proto\x12\vmillrace.v1\x1a\fcommon.proto\"K\n" +
+	"\x10membership.proto\x12\vmillrace.v2\x1a\fcommon.proto\"K\n" +
 	"\x12DrainWorkerRequest\x12\x1b\n" +
 	"\tworker_id\x18\x01 \x01(\tR\bworkerId\x12\x18\n" +
 	"\aundrain\x18\x02 \x01(\bR\aundrain\";\n" +
@@ -442,20 +442,20 @@ const file_membership_proto_rawDesc = "" +
 	"\x06blocks\x18\x02 \x03(\x06R\x06blocks\x12\x14\n" +
 	"\x05named\x18\x03 \x03(\tR\x05named\"\x86\x01\n" +
 	"\x0fFindBlocksReply\x12,\n" +
-	"\x06blocks\x18\x01 \x03(\v2\x14.millrace.v1.HoldersR\x06blocks\x12-\n" +
-	"\aworkers\x18\x02 \x03(\v2\x13.millrace.v1.HolderR\aworkers\x12\x16\n" +
+	"\x06blocks\x18\x01 \x03(\v2\x14.millrace.v2.HoldersR\x06blocks\x12-\n" +
+	"\aworkers\x18\x02 \x03(\v2\x13.millrace.v2.HolderR\aworkers\x12\x16\n" +
 	"\x06others\x18\x03 \x01(\rR\x06others\"#\n" +
 	"\aHolders\x12\x18\n" +
 	"\aworkers\x18\x01 \x03(\rR\aworkers\"T\n" +
 	"\x06Holder\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12:\n" +
-	"\taddresses\x18\x02 \x01(\v2\x1c.millrace.v1.WorkerAddressesR\taddresses2\xb1\x01\n" +
+	"\taddresses\x18\x02 \x01(\v2\x1c.millrace.v2.WorkerAddressesR\taddresses2\xb1\x01\n" +
 	"\x0eWorkersService\x12M\n" +
-	"\vDrainWorker\x12\x1f.millrace.v1.DrainWorkerRequest\x1a\x1d.millrace.v1.DrainWorkerReply\x12P\n" +
-	"\fForgetWorker\x12 .millrace.v1.ForgetWorkerRequest\x1a\x1e.millrace.v1.ForgetWorkerReply2]\n" +
+	"\vDrainWorker\x12\x1f.millrace.v2.DrainWorkerRequest\x1a\x1d.millrace.v2.DrainWorkerReply\x12P\n" +
+	"\fForgetWorker\x12 .millrace.v2.ForgetWorkerRequest\x1a\x1e.millrace.v2.ForgetWorkerReply2]\n" +
 	"\x0fLocationService\x12J\n" +
 	"\n" +
-	"FindBlocks\x12\x1e.millrace.v1.FindBlocksRequest\x1a\x1c.millrace.v1.FindBlocksReplyB\x0eZ\fmillrace/apib\x06proto3"
+	"FindBlocks\x12\x1e.millrace.v2.FindBlocksRequest\x1a\x1c.millrace.v2.FindBlocksReplyB\x0eZ\fmillrace/apib\x06proto3"
 
 var (
 	file_membership_proto_rawDescOnce sync.Once
@@ -471,26 +471,26 @@ func file_membership_proto_rawDescGZIP() []byte {
 
 var file_membership_proto_msgTypes = make([]protoimpl.MessageInfo, 8)
 var file_membership_proto_goTypes = []any{
-	(*DrainWorkerRequest)(nil),  // 0: millrace.v1.DrainWorkerRequest
-	(*DrainWorkerReply)(nil),    // 1: millrace.v1.DrainWorkerReply
-	(*ForgetWorkerRequest)(nil), // 2: millrace.v1.ForgetWorkerRequest
-	(*ForgetWorkerReply)(nil),   // 3: millrace.v1.ForgetWorkerReply
-	(*FindBlocksRequest)(nil),   // 4: millrace.v1.FindBlocksRequest
-	(*FindBlocksReply)(nil),     // 5: millrace.v1.FindBlocksReply
-	(*Holders)(nil),             // 6: millrace.v1.Holders
-	(*Holder)(nil),              // 7: millrace.v1.Holder
-	(*WorkerAddresses)(nil),     // 8: millrace.v1.WorkerAddresses
+	(*DrainWorkerRequest)(nil),  // 0: millrace.v2.DrainWorkerRequest
+	(*DrainWorkerReply)(nil),    // 1: millrace.v2.DrainWorkerReply
+	(*ForgetWorkerRequest)(nil), // 2: millrace.v2.ForgetWorkerRequest
+	(*ForgetWorkerReply)(nil),   // 3: millrace.v2.ForgetWorkerReply
+	(*FindBlocksRequest)(nil),   // 4: millrace.v2.FindBlocksRequest
+	(*FindBlocksReply)(nil),     // 5: millrace.v2.FindBlocksReply
+	(*Holders)(nil),             // 6: millrace.v2.Holders
+	(*Holder)(nil),              // 7: millrace.v2.Holder
+	(*WorkerAddresses)(nil),     // 8: millrace.v2.WorkerAddresses
 }
 var file_membership_proto_depIdxs = []int32{
-	6, // 0: millrace.v1.FindBlocksReply.blocks:type_name -> millrace.v1.Holders
-	7, // 1: millrace.v1.FindBlocksReply.workers:type_name -> millrace.v1.Holder
-	8, // 2: millrace.v1.Holder.addresses:type_name -> millrace.v1.WorkerAddresses
-	0, // 3: millrace.v1.WorkersService.DrainWorker:input_type -> millrace.v1.DrainWorkerRequest
-	2, // 4: millrace.v1.WorkersService.ForgetWorker:input_type -> millrace.v1.ForgetWorkerRequest
-	4, // 5: millrace.v1.LocationService.FindBlocks:input_type -> millrace.v1.FindBlocksRequest
-	1, // 6: millrace.v1.WorkersService.DrainWorker:output_type -> millrace.v1.DrainWorkerReply
-	3, // 7: millrace.v1.WorkersService.ForgetWorker:output_type -> millrace.v1.ForgetWorkerReply
-	5, // 8: millrace.v1.LocationService.FindBlocks:output_type -> millrace.v1.FindBlocksReply
+	6, // 0: millrace.v2.FindBlocksReply.blocks:type_name -> millrace.v2.Holders
+	7, // 1: millrace.v2.FindBlocksReply.workers:type_name -> millrace.v2.Holder
+	8, // 2: millrace.v2.Holder.addresses:type_name -> millrace.v2.WorkerAddresses
+	0, // 3: millrace.v2.WorkersService.DrainWorker:input_type -> millrace.v2.DrainWorkerRequest
+	2, // 4: millrace.v2.WorkersService.ForgetWorker:input_type -> millrace.v2.ForgetWorkerRequest
+	4, // 5: millrace.v2.LocationService.FindBlocks:input_type -> millrace.v2.FindBlocksRequest
+	1, // 6: millrace.v2.WorkersService.DrainWorker:output_type -> millrace.v2.DrainWorkerReply
+	3, // 7: millrace.v2.WorkersService.ForgetWorker:output_type -> millrace.v2.ForgetWorkerReply
+	5, // 8: millrace.v2.LocationService.FindBlocks:output_type -> millrace.v2.FindBlocksReply
 	6, // [6:9] is the sub-list for method output_type
 	3, // [3:6] is the sub-list for method input_type
 	3, // [3:3] is the sub-list for extension type_name

@@ -19,8 +19,8 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	WorkersService_DrainWorker_FullMethodName  = "/millrace.v1.WorkersService/DrainWorker"
-	WorkersService_ForgetWorker_FullMethodName = "/millrace.v1.WorkersService/ForgetWorker"
+	WorkersService_DrainWorker_FullMethodName  = "/millrace.v2.WorkersService/DrainWorker"
+	WorkersService_ForgetWorker_FullMethodName = "/millrace.v2.WorkersService/ForgetWorker"
 )
 
 // WorkersServiceClient is the client API for WorkersService service.
@@ -152,7 +152,7 @@ func _WorkersService_ForgetWorker_Handler(srv interface{}, ctx context.Context, 
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
 var WorkersService_ServiceDesc = grpc.ServiceDesc{
-	ServiceName: "millrace.v1.WorkersService",
+	ServiceName: "millrace.v2.WorkersService",
 	HandlerType: (*WorkersServiceServer)(nil),
 	Methods: []grpc.MethodDesc{
 		{
@@ -169,7 +169,7 @@ var WorkersService_ServiceDesc = grpc.ServiceDesc{
 }
 
 const (
-	LocationService_FindBlocks_FullMethodName = "/millrace.v1.LocationService/FindBlocks"
+	LocationService_FindBlocks_FullMethodName = "/millrace.v2.LocationService/FindBlocks"
 )
 
 // LocationServiceClient is the client API for LocationService service.
@@ -264,7 +264,7 @@ func _LocationService_FindBlocks_Handler(srv interface{}, ctx context.Context, d
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
 var LocationService_ServiceDesc = grpc.ServiceDesc{
-	ServiceName: "millrace.v1.LocationService",
+	ServiceName: "millrace.v2.LocationService",
 	HandlerType: (*LocationServiceServer)(nil),
 	Methods: []grpc.MethodDesc{
 		{

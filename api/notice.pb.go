@@ -753,7 +753,7 @@ var File_notice_proto protoreflect.FileDescriptor
 
 const file_notice_proto_rawDesc = "" +
 	"\n" +
-	"\fnotice.proto\x12\vmillrace.v1\"\x9a\x01\n" +
+	"\fnotice.proto\x12\vmillrace.v2\"\x9a\x01\n" +
 	"\rFollowRequest\x12\x1f\n" +
 	"\vheard_index\x18\x01 \x01(\x04R\n" +
 	"heardIndex\x12\x0e\n" +
@@ -779,16 +779,16 @@ const file_notice_proto_rawDesc = "" +
 	"\tSyncReply\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\x04R\x05index\x12\x14\n" +
 	"\x05files\x18\x02 \x01(\x03R\x05files\x12,\n" +
-	"\x05added\x18\x03 \x01(\v2\x16.millrace.v1.SyncFilesR\x05added\x120\n" +
-	"\achanged\x18\x04 \x01(\v2\x16.millrace.v1.SyncFilesR\achanged\x120\n" +
-	"\aremoved\x18\x05 \x01(\v2\x16.millrace.v1.SyncFilesR\aremoved\x12\x1e\n" +
+	"\x05added\x18\x03 \x01(\v2\x16.millrace.v2.SyncFilesR\x05added\x120\n" +
+	"\achanged\x18\x04 \x01(\v2\x16.millrace.v2.SyncFilesR\achanged\x120\n" +
+	"\aremoved\x18\x05 \x01(\v2\x16.millrace.v2.SyncFilesR\aremoved\x12\x1e\n" +
 	"\n" +
 	"uncompared\x18\x06 \x01(\x03R\n" +
 	"uncompared\x12\x1d\n" +
 	"\n" +
 	"since_sync\x18\a \x01(\bR\tsinceSync\x124\n" +
-	"\bfailures\x18\b \x03(\v2\x18.millrace.v1.SyncFailureR\bfailures\x129\n" +
-	"\tfollowers\x18\t \x03(\v2\x1b.millrace.v1.NoticeFollowerR\tfollowers\x12%\n" +
+	"\bfailures\x18\b \x03(\v2\x18.millrace.v2.SyncFailureR\bfailures\x129\n" +
+	"\tfollowers\x18\t \x03(\v2\x1b.millrace.v2.NoticeFollowerR\tfollowers\x12%\n" +
 	"\x0esilent_masters\x18\n" +
 	" \x03(\tR\rsilentMasters\"J\n" +
 	"\x0eNoticeFollower\x12\x0e\n" +
@@ -798,21 +798,21 @@ const file_notice_proto_rawDesc = "" +
 	"\x15AwaitFollowersRequest\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\x04R\x05index\"P\n" +
 	"\x13AwaitFollowersReply\x129\n" +
-	"\tfollowers\x18\x01 \x03(\v2\x1b.millrace.v1.NoticeFollowerR\tfollowers\"Q\n" +
+	"\tfollowers\x18\x01 \x03(\v2\x1b.millrace.v2.NoticeFollowerR\tfollowers\"Q\n" +
 	"\vObjectEvent\x12\x16\n" +
 	"\x06bucket\x18\x01 \x01(\tR\x06bucket\x12\x10\n" +
 	"\x03key\x18\x02 \x01(\fR\x03key\x12\x18\n" +
 	"\aremoved\x18\x03 \x01(\bR\aremoved\"E\n" +
 	"\x11PostEventsRequest\x120\n" +
-	"\x06events\x18\x01 \x03(\v2\x18.millrace.v1.ObjectEventR\x06events\"+\n" +
+	"\x06events\x18\x01 \x03(\v2\x18.millrace.v2.ObjectEventR\x06events\"+\n" +
 	"\x0fPostEventsReply\x12\x18\n" +
 	"\amatched\x18\x01 \x01(\x03R\amatched2\xb1\x02\n" +
 	"\rNoticeService\x12B\n" +
-	"\x06Follow\x12\x1a.millrace.v1.FollowRequest\x1a\x18.millrace.v1.FollowReply(\x010\x01\x128\n" +
-	"\x04Sync\x12\x18.millrace.v1.SyncRequest\x1a\x16.millrace.v1.SyncReply\x12V\n" +
-	"\x0eAwaitFollowers\x12\".millrace.v1.AwaitFollowersRequest\x1a .millrace.v1.AwaitFollowersReply\x12J\n" +
+	"\x06Follow\x12\x1a.millrace.v2.FollowRequest\x1a\x18.millrace.v2.FollowReply(\x010\x01\x128\n" +
+	"\x04Sync\x12\x18.millrace.v2.SyncRequest\x1a\x16.millrace.v2.SyncReply\x12V\n" +
+	"\x0eAwaitFollowers\x12\".millrace.v2.AwaitFollowersRequest\x1a .millrace.v2.AwaitFollowersReply\x12J\n" +
 	"\n" +
-	"PostEvents\x12\x1e.millrace.v1.PostEventsRequest\x1a\x1c.millrace.v1.PostEventsReplyB\x0eZ\fmillrace/apib\x06proto3"
+	"PostEvents\x12\x1e.millrace.v2.PostEventsRequest\x1a\x1c.millrace.v2.PostEventsReplyB\x0eZ\fmillrace/apib\x06proto3"
 
 var (
 	file_notice_proto_rawDescOnce sync.Once
@@ -828,35 +828,35 @@ func file_notice_proto_rawDescGZIP() []byte {
 
 var file_notice_proto_msgTypes = make([]protoimpl.MessageInfo, 12)
 var file_notice_proto_goTypes = []any{
-	(*FollowRequest)(nil),         // 0: millrace.v1.FollowRequest
-	(*FollowReply)(nil),           // 1: millrace.v1.FollowReply
-	(*SyncRequest)(nil),           // 2: millrace.v1.SyncRequest
-	(*SyncFiles)(nil),             // 3: millrace.v1.SyncFiles
-	(*SyncFailure)(nil),           // 4: millrace.v1.SyncFailure
-	(*SyncReply)(nil),             // 5: millrace.v1.SyncReply
-	(*NoticeFollower)(nil),        // 6: millrace.v1.NoticeFollower
-	(*AwaitFollowersRequest)(nil), // 7: millrace.v1.AwaitFollowersRequest
-	(*AwaitFollowersReply)(nil),   // 8: millrace.v1.AwaitFollowersReply
-	(*ObjectEvent)(nil),           // 9: millrace.v1.ObjectEvent
-	(*PostEventsRequest)(nil),     // 10: millrace.v1.PostEventsRequest
-	(*PostEventsReply)(nil),       // 11: millrace.v1.PostEventsReply
+	(*FollowRequest)(nil),         // 0: millrace.v2.FollowRequest
+	(*FollowReply)(nil),           // 1: millrace.v2.FollowReply
+	(*SyncRequest)(nil),           // 2: millrace.v2.SyncRequest
+	(*SyncFiles)(nil),             // 3: millrace.v2.SyncFiles
+	(*SyncFailure)(nil),           // 4: millrace.v2.SyncFailure
+	(*SyncReply)(nil),             // 5: millrace.v2.SyncReply
+	(*NoticeFollower)(nil),        // 6: millrace.v2.NoticeFollower
+	(*AwaitFollowersRequest)(nil), // 7: millrace.v2.AwaitFollowersRequest
+	(*AwaitFollowersReply)(nil),   // 8: millrace.v2.AwaitFollowersReply
+	(*ObjectEvent)(nil),           // 9: millrace.v2.ObjectEvent
+	(*PostEventsRequest)(nil),     // 10: millrace.v2.PostEventsRequest
+	(*PostEventsReply)(nil),       // 11: millrace.v2.PostEventsReply
 }
 var file_notice_proto_depIdxs = []int32{
-	3,  // 0: millrace.v1.SyncReply.added:type_name -> millrace.v1.SyncFiles
-	3,  // 1: millrace.v1.SyncReply.changed:type_name -> millrace.v1.SyncFiles
-	3,  // 2: millrace.v1.SyncReply.removed:type_name -> millrace.v1.SyncFiles
-	4,  // 3: millrace.v1.SyncReply.failures:type_name -> millrace.v1.SyncFailure
-	6,  // 4: millrace.v1.SyncReply.followers:type_name -> millrace.v1.NoticeFollower
-	6,  // 5: millrace.v1.AwaitFollowersReply.followers:type_name -> millrace.v1.NoticeFollower
-	9,  // 6: millrace.v1.PostEventsRequest.events:type_name -> millrace.v1.ObjectEvent
-	0,  // 7: millrace.v1.NoticeService.Follow:input_type -> millrace.v1.FollowRequest
-	2,  // 8: millrace.v1.NoticeService.Sync:input_type -> millrace.v1.SyncRequest
-	7,  // 9: millrace.v1.NoticeService.AwaitFollowers:input_type -> millrace.v1.AwaitFollowersRequest
-	10, // 10: millrace.v1.NoticeService.PostEvents:input_type -> millrace.v1.PostEventsRequest
-	1,  // 11: millrace.v1.NoticeService.Follow:output_type -> millrace.v1.FollowReply
-	5,  // 12: millrace.v1.NoticeService.Sync:output_type -> millrace.v1.SyncReply
-	8,  // 13: millrace.v1.NoticeService.AwaitFollowers:output_type -> millrace.v1.AwaitFollowersReply
-	11, // 14: millrace.v1.NoticeService.PostEvents:output_type -> millrace.v1.PostEventsReply
+	3,  // 0: millrace.v2.SyncReply.added:type_name -> millrace.v2.SyncFiles
+	3,  // 1: millrace.v2.SyncReply.changed:type_name -> millrace.v2.SyncFiles
+	3,  // 2: millrace.v2.SyncReply.removed:type_name -> millrace.v2.SyncFiles
+	4,  // 3: millrace.v2.SyncReply.failures:type_name -> millrace.v2.SyncFailure
+	6,  // 4: millrace.v2.SyncReply.followers:type_name -> millrace.v2.NoticeFollower
+	6,  // 5: millrace.v2.AwaitFollowersReply.followers:type_name -> millrace.v2.NoticeFollower
+	9,  // 6: millrace.v2.PostEventsRequest.events:type_name -> millrace.v2.ObjectEvent
+	0,  // 7: millrace.v2.NoticeService.Follow:input_type -> millrace.v2.FollowRequest
+	2,  // 8: millrace.v2.NoticeService.Sync:input_type -> millrace.v2.SyncRequest
+	7,  // 9: millrace.v2.NoticeService.AwaitFollowers:input_type -> millrace.v2.AwaitFollowersRequest
+	10, // 10: millrace.v2.NoticeService.PostEvents:input_type -> millrace.v2.PostEventsRequest
+	1,  // 11: millrace.v2.NoticeService.Follow:output_type -> millrace.v2.FollowReply
+	5,  // 12: millrace.v2.NoticeService.Sync:output_type -> millrace.v2.SyncReply
+	8,  // 13: millrace.v2.NoticeService.AwaitFollowers:output_type -> millrace.v2.AwaitFollowersReply
+	11, // 14: millrace.v2.NoticeService.PostEvents:output_type -> millrace.v2.PostEventsReply
 	11, // [11:15] is the sub-list for method output_type
 	7,  // [7:11] is the sub-list for method input_type
 	7,  // [7:7] is the sub-list for extension type_name

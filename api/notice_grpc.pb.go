@@ -19,10 +19,10 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	NoticeService_Follow_FullMethodName         = "/millrace.v1.NoticeService/Follow"
-	NoticeService_Sync_FullMethodName           = "/millrace.v1.NoticeService/Sync"
-	NoticeService_AwaitFollowers_FullMethodName = "/millrace.v1.NoticeService/AwaitFollowers"
-	NoticeService_PostEvents_FullMethodName     = "/millrace.v1.NoticeService/PostEvents"
+	NoticeService_Follow_FullMethodName         = "/millrace.v2.NoticeService/Follow"
+	NoticeService_Sync_FullMethodName           = "/millrace.v2.NoticeService/Sync"
+	NoticeService_AwaitFollowers_FullMethodName = "/millrace.v2.NoticeService/AwaitFollowers"
+	NoticeService_PostEvents_FullMethodName     = "/millrace.v2.NoticeService/PostEvents"
 )
 
 // NoticeServiceClient is the client API for NoticeService service.
@@ -218,7 +218,7 @@ func _NoticeService_PostEvents_Handler(srv interface{}, ctx context.Context, dec
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
 var NoticeService_ServiceDesc = grpc.ServiceDesc{
-	ServiceName: "millrace.v1.NoticeService",
+	ServiceName: "millrace.v2.NoticeService",
 	HandlerType: (*NoticeServiceServer)(nil),
 	Methods: []grpc.MethodDesc{
 		{

@@ -23,7 +23,7 @@ const (
 
 type ActivityRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	PeriodMs      int64                  `protobuf:"varint,1,opt,name=period_ms,json=periodMs,proto3" json:"period_ms,omitempty"` // at most 24 hours; 0, and with an older master: 15 minutes
+	PeriodMs      int64                  `protobuf:"varint,1,opt,name=period_ms,json=periodMs,proto3" json:"period_ms,omitempty"` // at most 24 hours; 0: 15 minutes
 	Workers       bool                   `protobuf:"varint,2,opt,name=workers,proto3" json:"workers,omitempty"`                   // the reply is to have them
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -179,7 +179,7 @@ type ActivityStep struct {
 	BytesServed       int64                  `protobuf:"varint,2,opt,name=bytes_served,json=bytesServed,proto3" json:"bytes_served,omitempty"`
 	BytesHit          int64                  `protobuf:"varint,3,opt,name=bytes_hit,json=bytesHit,proto3" json:"bytes_hit,omitempty"`
 	UfsBytesRead      int64                  `protobuf:"varint,4,opt,name=ufs_bytes_read,json=ufsBytesRead,proto3" json:"ufs_bytes_read,omitempty"`
-	UfsBytesForReads  *int64                 `protobuf:"varint,5,opt,name=ufs_bytes_for_reads,json=ufsBytesForReads,proto3,oneof" json:"ufs_bytes_for_reads,omitempty"` // absent: an older master
+	UfsBytesForReads  int64                  `protobuf:"varint,5,opt,name=ufs_bytes_for_reads,json=ufsBytesForReads,proto3" json:"ufs_bytes_for_reads,omitempty"`
 	BytesWritten      int64                  `protobuf:"varint,6,opt,name=bytes_written,json=bytesWritten,proto3" json:"bytes_written,omitempty"`
 	EvictedBytes      int64                  `protobuf:"varint,7,opt,name=evicted_bytes,json=evictedBytes,proto3" json:"evicted_bytes,omitempty"`
 	Commits           int64                  `protobuf:"varint,8,opt,name=commits,proto3" json:"commits,omitempty"`
@@ -253,8 +253,8 @@ func (x *ActivityStep) GetUfsBytesRead() int64 {
 }
 
 func (x *ActivityStep) GetUfsBytesForReads() int64 {
-	if x != nil && x.UfsBytesForReads != nil {
-		return *x.UfsBytesForReads
+	if x != nil {
+		return x.UfsBytesForReads
 	}
 	return 0
 }
@@ -855,26 +855,26 @@ var File_overview_proto protoreflect.FileDescriptor
 
 const file_overview_proto_rawDesc = "" +
 	"\n" +
-	"\x0eoverview.proto\x12\vmillrace.v1\"H\n" +
+	"\x0eoverview.proto\x12\vmillrace.v2\"H\n" +
 	"\x0fActivityRequest\x12\x1b\n" +
 	"\tperiod_ms\x18\x01 \x01(\x03R\bperiodMs\x12\x18\n" +
 	"\aworkers\x18\x02 \x01(\bR\aworkers\"\xe6\x02\n" +
 	"\rActivityReply\x12\x17\n" +
 	"\astep_ms\x18\x01 \x01(\x03R\x06stepMs\x12/\n" +
-	"\x05steps\x18\x02 \x03(\v2\x19.millrace.v1.ActivityStepR\x05steps\x12;\n" +
-	"\fread_latency\x18\x03 \x01(\v2\x18.millrace.v1.PercentilesR\vreadLatency\x129\n" +
-	"\vufs_latency\x18\x04 \x01(\v2\x18.millrace.v1.PercentilesR\n" +
+	"\x05steps\x18\x02 \x03(\v2\x19.millrace.v2.ActivityStepR\x05steps\x12;\n" +
+	"\fread_latency\x18\x03 \x01(\v2\x18.millrace.v2.PercentilesR\vreadLatency\x129\n" +
+	"\vufs_latency\x18\x04 \x01(\v2\x18.millrace.v2.PercentilesR\n" +
 	"ufsLatency\x12\x19\n" +
 	"\bsince_ms\x18\x05 \x01(\x03R\asinceMs\x12&\n" +
 	"\x0fleader_since_ms\x18\x06 \x01(\x03R\rleaderSinceMs\x125\n" +
-	"\aworkers\x18\a \x03(\v2\x1b.millrace.v1.WorkerActivityR\aworkers\x12\x19\n" +
-	"\buntil_ms\x18\b \x01(\x03R\auntilMs\"\xfa\x04\n" +
+	"\aworkers\x18\a \x03(\v2\x1b.millrace.v2.WorkerActivityR\aworkers\x12\x19\n" +
+	"\buntil_ms\x18\b \x01(\x03R\auntilMs\"\xdd\x04\n" +
 	"\fActivityStep\x12\x19\n" +
 	"\bstart_ms\x18\x01 \x01(\x03R\astartMs\x12!\n" +
 	"\fbytes_served\x18\x02 \x01(\x03R\vbytesServed\x12\x1b\n" +
 	"\tbytes_hit\x18\x03 \x01(\x03R\bbytesHit\x12$\n" +
-	"\x0eufs_bytes_read\x18\x04 \x01(\x03R\fufsBytesRead\x122\n" +
-	"\x13ufs_bytes_for_reads\x18\x05 \x01(\x03H\x00R\x10ufsBytesForReads\x88\x01\x01\x12#\n" +
+	"\x0eufs_bytes_read\x18\x04 \x01(\x03R\fufsBytesRead\x12-\n" +
+	"\x13ufs_bytes_for_reads\x18\x05 \x01(\x03R\x10ufsBytesForReads\x12#\n" +
 	"\rbytes_written\x18\x06 \x01(\x03R\fbytesWritten\x12#\n" +
 	"\revicted_bytes\x18\a \x01(\x03R\fevictedBytes\x12\x18\n" +
 	"\acommits\x18\b \x01(\x03R\acommits\x12\x1f\n" +
@@ -883,12 +883,11 @@ const file_overview_proto_rawDesc = "" +
 	"\rcommit_errors\x18\n" +
 	" \x01(\x03R\fcommitErrors\x12'\n" +
 	"\x0fchecksum_errors\x18\v \x01(\x03R\x0echecksumErrors\x12;\n" +
-	"\fread_latency\x18\f \x01(\v2\x18.millrace.v1.PercentilesR\vreadLatency\x129\n" +
-	"\vufs_latency\x18\r \x01(\v2\x18.millrace.v1.PercentilesR\n" +
+	"\fread_latency\x18\f \x01(\v2\x18.millrace.v2.PercentilesR\vreadLatency\x129\n" +
+	"\vufs_latency\x18\r \x01(\v2\x18.millrace.v2.PercentilesR\n" +
 	"ufsLatency\x12!\n" +
 	"\fremote_bytes\x18\x0e \x01(\x03R\vremoteBytes\x12/\n" +
-	"\x14ufs_bytes_for_remote\x18\x0f \x01(\x03R\x11ufsBytesForRemoteB\x16\n" +
-	"\x14_ufs_bytes_for_reads\"h\n" +
+	"\x14ufs_bytes_for_remote\x18\x0f \x01(\x03R\x11ufsBytesForRemote\"h\n" +
 	"\vPercentiles\x12\x14\n" +
 	"\x05count\x18\x01 \x01(\x03R\x05count\x12\x15\n" +
 	"\x06p50_us\x18\x02 \x01(\x03R\x05p50Us\x12\x15\n" +
@@ -897,13 +896,13 @@ const file_overview_proto_rawDesc = "" +
 	"\x0eWorkerActivity\x12\x1b\n" +
 	"\tworker_id\x18\x01 \x01(\tR\bworkerId\x12\x1b\n" +
 	"\tuptime_ms\x18\x02 \x01(\x03R\buptimeMs\x12/\n" +
-	"\x05total\x18\x03 \x01(\v2\x19.millrace.v1.ActivityStepR\x05total\x121\n" +
-	"\x06recent\x18\x04 \x01(\v2\x19.millrace.v1.ActivityStepR\x06recent\x12\x1b\n" +
+	"\x05total\x18\x03 \x01(\v2\x19.millrace.v2.ActivityStepR\x05total\x121\n" +
+	"\x06recent\x18\x04 \x01(\v2\x19.millrace.v2.ActivityStepR\x06recent\x12\x1b\n" +
 	"\trecent_ms\x18\x05 \x01(\x03R\brecentMs\"7\n" +
 	"\x12ListReadersRequest\x12!\n" +
 	"\fonly_webhdfs\x18\x01 \x01(\bR\vonlyWebhdfs\"f\n" +
 	"\x10ListReadersReply\x12-\n" +
-	"\areaders\x18\x01 \x03(\v2\x13.millrace.v1.ReaderR\areaders\x12#\n" +
+	"\areaders\x18\x01 \x03(\v2\x13.millrace.v2.ReaderR\areaders\x12#\n" +
 	"\rother_masters\x18\x02 \x03(\tR\fotherMasters\"\x9a\x02\n" +
 	"\x06Reader\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
@@ -922,16 +921,16 @@ const file_overview_proto_rawDesc = "" +
 	"\x0fCachedAtRequest\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\fR\x04path\"]\n" +
 	"\rCachedAtReply\x122\n" +
-	"\aworkers\x18\x01 \x03(\v2\x18.millrace.v1.WorkerShareR\aworkers\x12\x18\n" +
+	"\aworkers\x18\x01 \x03(\v2\x18.millrace.v2.WorkerShareR\aworkers\x12\x18\n" +
 	"\apartial\x18\x02 \x01(\bR\apartial\"V\n" +
 	"\vWorkerShare\x12\x1b\n" +
 	"\tworker_id\x18\x01 \x01(\tR\bworkerId\x12\x14\n" +
 	"\x05files\x18\x02 \x01(\x03R\x05files\x12\x14\n" +
 	"\x05bytes\x18\x03 \x01(\x03R\x05bytes2\xec\x01\n" +
 	"\x0fOverviewService\x12D\n" +
-	"\bActivity\x12\x1c.millrace.v1.ActivityRequest\x1a\x1a.millrace.v1.ActivityReply\x12M\n" +
-	"\vListReaders\x12\x1f.millrace.v1.ListReadersRequest\x1a\x1d.millrace.v1.ListReadersReply\x12D\n" +
-	"\bCachedAt\x12\x1c.millrace.v1.CachedAtRequest\x1a\x1a.millrace.v1.CachedAtReplyB\x0eZ\fmillrace/apib\x06proto3"
+	"\bActivity\x12\x1c.millrace.v2.ActivityRequest\x1a\x1a.millrace.v2.ActivityReply\x12M\n" +
+	"\vListReaders\x12\x1f.millrace.v2.ListReadersRequest\x1a\x1d.millrace.v2.ListReadersReply\x12D\n" +
+	"\bCachedAt\x12\x1c.millrace.v2.CachedAtRequest\x1a\x1a.millrace.v2.CachedAtReplyB\x0eZ\fmillrace/apib\x06proto3"
 
 var (
 	file_overview_proto_rawDescOnce sync.Once
@@ -947,35 +946,35 @@ func file_overview_proto_rawDescGZIP() []byte {
 
 var file_overview_proto_msgTypes = make([]protoimpl.MessageInfo, 11)
 var file_overview_proto_goTypes = []any{
-	(*ActivityRequest)(nil),    // 0: millrace.v1.ActivityRequest
-	(*ActivityReply)(nil),      // 1: millrace.v1.ActivityReply
-	(*ActivityStep)(nil),       // 2: millrace.v1.ActivityStep
-	(*Percentiles)(nil),        // 3: millrace.v1.Percentiles
-	(*WorkerActivity)(nil),     // 4: millrace.v1.WorkerActivity
-	(*ListReadersRequest)(nil), // 5: millrace.v1.ListReadersRequest
-	(*ListReadersReply)(nil),   // 6: millrace.v1.ListReadersReply
-	(*Reader)(nil),             // 7: millrace.v1.Reader
-	(*CachedAtRequest)(nil),    // 8: millrace.v1.CachedAtRequest
-	(*CachedAtReply)(nil),      // 9: millrace.v1.CachedAtReply
-	(*WorkerShare)(nil),        // 10: millrace.v1.WorkerShare
+	(*ActivityRequest)(nil),    // 0: millrace.v2.ActivityRequest
+	(*ActivityReply)(nil),      // 1: millrace.v2.ActivityReply
+	(*ActivityStep)(nil),       // 2: millrace.v2.ActivityStep
+	(*Percentiles)(nil),        // 3: millrace.v2.Percentiles
+	(*WorkerActivity)(nil),     // 4: millrace.v2.WorkerActivity
+	(*ListReadersRequest)(nil), // 5: millrace.v2.ListReadersRequest
+	(*ListReadersReply)(nil),   // 6: millrace.v2.ListReadersReply
+	(*Reader)(nil),             // 7: millrace.v2.Reader
+	(*CachedAtRequest)(nil),    // 8: millrace.v2.CachedAtRequest
+	(*CachedAtReply)(nil),      // 9: millrace.v2.CachedAtReply
+	(*WorkerShare)(nil),        // 10: millrace.v2.WorkerShare
 }
 var file_overview_proto_depIdxs = []int32{
-	2,  // 0: millrace.v1.ActivityReply.steps:type_name -> millrace.v1.ActivityStep
-	3,  // 1: millrace.v1.ActivityReply.read_latency:type_name -> millrace.v1.Percentiles
-	3,  // 2: millrace.v1.ActivityReply.ufs_latency:type_name -> millrace.v1.Percentiles
-	4,  // 3: millrace.v1.ActivityReply.workers:type_name -> millrace.v1.WorkerActivity
-	3,  // 4: millrace.v1.ActivityStep.read_latency:type_name -> millrace.v1.Percentiles
-	3,  // 5: millrace.v1.ActivityStep.ufs_latency:type_name -> millrace.v1.Percentiles
-	2,  // 6: millrace.v1.WorkerActivity.total:type_name -> millrace.v1.ActivityStep
-	2,  // 7: millrace.v1.WorkerActivity.recent:type_name -> millrace.v1.ActivityStep
-	7,  // 8: millrace.v1.ListReadersReply.readers:type_name -> millrace.v1.Reader
-	10, // 9: millrace.v1.CachedAtReply.workers:type_name -> millrace.v1.WorkerShare
-	0,  // 10: millrace.v1.OverviewService.Activity:input_type -> millrace.v1.ActivityRequest
-	5,  // 11: millrace.v1.OverviewService.ListReaders:input_type -> millrace.v1.ListReadersRequest
-	8,  // 12: millrace.v1.OverviewService.CachedAt:input_type -> millrace.v1.CachedAtRequest
-	1,  // 13: millrace.v1.OverviewService.Activity:output_type -> millrace.v1.ActivityReply
-	6,  // 14: millrace.v1.OverviewService.ListReaders:output_type -> millrace.v1.ListReadersReply
-	9,  // 15: millrace.v1.OverviewService.CachedAt:output_type -> millrace.v1.CachedAtReply
+	2,  // 0: millrace.v2.ActivityReply.steps:type_name -> millrace.v2.ActivityStep
+	3,  // 1: millrace.v2.ActivityReply.read_latency:type_name -> millrace.v2.Percentiles
+	3,  // 2: millrace.v2.ActivityReply.ufs_latency:type_name -> millrace.v2.Percentiles
+	4,  // 3: millrace.v2.ActivityReply.workers:type_name -> millrace.v2.WorkerActivity
+	3,  // 4: millrace.v2.ActivityStep.read_latency:type_name -> millrace.v2.Percentiles
+	3,  // 5: millrace.v2.ActivityStep.ufs_latency:type_name -> millrace.v2.Percentiles
+	2,  // 6: millrace.v2.WorkerActivity.total:type_name -> millrace.v2.ActivityStep
+	2,  // 7: millrace.v2.WorkerActivity.recent:type_name -> millrace.v2.ActivityStep
+	7,  // 8: millrace.v2.ListReadersReply.readers:type_name -> millrace.v2.Reader
+	10, // 9: millrace.v2.CachedAtReply.workers:type_name -> millrace.v2.WorkerShare
+	0,  // 10: millrace.v2.OverviewService.Activity:input_type -> millrace.v2.ActivityRequest
+	5,  // 11: millrace.v2.OverviewService.ListReaders:input_type -> millrace.v2.ListReadersRequest
+	8,  // 12: millrace.v2.OverviewService.CachedAt:input_type -> millrace.v2.CachedAtRequest
+	1,  // 13: millrace.v2.OverviewService.Activity:output_type -> millrace.v2.ActivityReply
+	6,  // 14: millrace.v2.OverviewService.ListReaders:output_type -> millrace.v2.ListReadersReply
+	9,  // 15: millrace.v2.OverviewService.CachedAt:output_type -> millrace.v2.CachedAtReply
 	13, // [13:16] is the sub-list for method output_type
 	10, // [10:13] is the sub-list for method input_type
 	10, // [10:10] is the sub-list for extension type_name
@@ -988,7 +987,6 @@ func file_overview_proto_init() {
 	if File_overview_proto != nil {
 		return
 	}
-	file_overview_proto_msgTypes[2].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

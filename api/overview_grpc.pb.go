@@ -19,9 +19,9 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	OverviewService_Activity_FullMethodName    = "/millrace.v1.OverviewService/Activity"
-	OverviewService_ListReaders_FullMethodName = "/millrace.v1.OverviewService/ListReaders"
-	OverviewService_CachedAt_FullMethodName    = "/millrace.v1.OverviewService/CachedAt"
+	OverviewService_Activity_FullMethodName    = "/millrace.v2.OverviewService/Activity"
+	OverviewService_ListReaders_FullMethodName = "/millrace.v2.OverviewService/ListReaders"
+	OverviewService_CachedAt_FullMethodName    = "/millrace.v2.OverviewService/CachedAt"
 )
 
 // OverviewServiceClient is the client API for OverviewService service.
@@ -186,7 +186,7 @@ func _OverviewService_CachedAt_Handler(srv interface{}, ctx context.Context, dec
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
 var OverviewService_ServiceDesc = grpc.ServiceDesc{
-	ServiceName: "millrace.v1.OverviewService",
+	ServiceName: "millrace.v2.OverviewService",
 	HandlerType: (*OverviewServiceServer)(nil),
 	Methods: []grpc.MethodDesc{
 		{

@@ -90,7 +90,7 @@ type PendingKey struct {
 	Delete        bool                   `protobuf:"varint,3,opt,name=delete,proto3" json:"delete,omitempty"`
 	Size          int64                  `protobuf:"varint,4,opt,name=size,proto3" json:"size,omitempty"`
 	SinceMs       int64                  `protobuf:"varint,5,opt,name=since_ms,json=sinceMs,proto3" json:"since_ms,omitempty"`
-	State         PendingKey_State       `protobuf:"varint,6,opt,name=state,proto3,enum=millrace.v1.PendingKey_State" json:"state,omitempty"`
+	State         PendingKey_State       `protobuf:"varint,6,opt,name=state,proto3,enum=millrace.v2.PendingKey_State" json:"state,omitempty"`
 	Reason        []byte                 `protobuf:"bytes,7,opt,name=reason,proto3" json:"reason,omitempty"`                  // for people; may be empty
 	SavedAs       []byte                 `protobuf:"bytes,8,opt,name=saved_as,json=savedAs,proto3" json:"saved_as,omitempty"` // in the namespace
 	unknownFields protoimpl.UnknownFields
@@ -661,7 +661,7 @@ var File_pending_proto protoreflect.FileDescriptor
 
 const file_pending_proto_rawDesc = "" +
 	"\n" +
-	"\rpending.proto\x12\vmillrace.v1\"\xf1\x02\n" +
+	"\rpending.proto\x12\vmillrace.v2\"\xf1\x02\n" +
 	"\n" +
 	"PendingKey\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\fR\x04path\x12\x10\n" +
@@ -669,7 +669,7 @@ const file_pending_proto_rawDesc = "" +
 	"\x06delete\x18\x03 \x01(\bR\x06delete\x12\x12\n" +
 	"\x04size\x18\x04 \x01(\x03R\x04size\x12\x19\n" +
 	"\bsince_ms\x18\x05 \x01(\x03R\asinceMs\x123\n" +
-	"\x05state\x18\x06 \x01(\x0e2\x1d.millrace.v1.PendingKey.StateR\x05state\x12\x16\n" +
+	"\x05state\x18\x06 \x01(\x0e2\x1d.millrace.v2.PendingKey.StateR\x05state\x12\x16\n" +
 	"\x06reason\x18\a \x01(\fR\x06reason\x12\x19\n" +
 	"\bsaved_as\x18\b \x01(\fR\asavedAs\"\x8d\x01\n" +
 	"\x05State\x12\x15\n" +
@@ -693,20 +693,20 @@ const file_pending_proto_rawDesc = "" +
 	"\x04keys\x18\x03 \x01(\x03R\x04keys\x12\x14\n" +
 	"\x05bytes\x18\x04 \x01(\x03R\x05bytes\x12\x14\n" +
 	"\x05cause\x18\x05 \x01(\tR\x05cause\x12/\n" +
-	"\x06failed\x18\x06 \x03(\v2\x17.millrace.v1.PendingKeyR\x06failed\x12\x1f\n" +
+	"\x06failed\x18\x06 \x03(\v2\x17.millrace.v2.PendingKeyR\x06failed\x12\x1f\n" +
 	"\vmore_failed\x18\a \x01(\bR\n" +
 	"moreFailed\">\n" +
 	"\x12ListPendingRequest\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\fR\x04path\x12\x14\n" +
 	"\x05after\x18\x02 \x01(\fR\x05after\"W\n" +
 	"\x10ListPendingReply\x12+\n" +
-	"\x04keys\x18\x01 \x03(\v2\x17.millrace.v1.PendingKeyR\x04keys\x12\x16\n" +
+	"\x04keys\x18\x01 \x03(\v2\x17.millrace.v2.PendingKeyR\x04keys\x12\x16\n" +
 	"\x06cursor\x18\x02 \x01(\fR\x06cursor\"=\n" +
 	"\x15DiscardPendingRequest\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\fR\x04path\x12\x10\n" +
 	"\x03all\x18\x02 \x01(\bR\x03all\"`\n" +
 	"\x13DiscardPendingReply\x125\n" +
-	"\tdiscarded\x18\x01 \x03(\v2\x17.millrace.v1.PendingKeyR\tdiscarded\x12\x12\n" +
+	"\tdiscarded\x18\x01 \x03(\v2\x17.millrace.v2.PendingKeyR\tdiscarded\x12\x12\n" +
 	"\x04done\x18\x02 \x01(\bR\x04done\"C\n" +
 	"\x17ImportAttributesRequest\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\fR\x04path\x12\x14\n" +
@@ -716,10 +716,10 @@ const file_pending_proto_rawDesc = "" +
 	"\bimported\x18\x02 \x01(\x03R\bimported\x12\x16\n" +
 	"\x06cursor\x18\x03 \x01(\fR\x06cursor2\xd2\x02\n" +
 	"\x0ePendingService\x12;\n" +
-	"\x05Flush\x12\x19.millrace.v1.FlushRequest\x1a\x17.millrace.v1.FlushReply\x12M\n" +
-	"\vListPending\x12\x1f.millrace.v1.ListPendingRequest\x1a\x1d.millrace.v1.ListPendingReply\x12V\n" +
-	"\x0eDiscardPending\x12\".millrace.v1.DiscardPendingRequest\x1a .millrace.v1.DiscardPendingReply\x12\\\n" +
-	"\x10ImportAttributes\x12$.millrace.v1.ImportAttributesRequest\x1a\".millrace.v1.ImportAttributesReplyB\x0eZ\fmillrace/apib\x06proto3"
+	"\x05Flush\x12\x19.millrace.v2.FlushRequest\x1a\x17.millrace.v2.FlushReply\x12M\n" +
+	"\vListPending\x12\x1f.millrace.v2.ListPendingRequest\x1a\x1d.millrace.v2.ListPendingReply\x12V\n" +
+	"\x0eDiscardPending\x12\".millrace.v2.DiscardPendingRequest\x1a .millrace.v2.DiscardPendingReply\x12\\\n" +
+	"\x10ImportAttributes\x12$.millrace.v2.ImportAttributesRequest\x1a\".millrace.v2.ImportAttributesReplyB\x0eZ\fmillrace/apib\x06proto3"
 
 var (
 	file_pending_proto_rawDescOnce sync.Once
@@ -736,30 +736,30 @@ func file_pending_proto_rawDescGZIP() []byte {
 var file_pending_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
 var file_pending_proto_msgTypes = make([]protoimpl.MessageInfo, 9)
 var file_pending_proto_goTypes = []any{
-	(PendingKey_State)(0),           // 0: millrace.v1.PendingKey.State
-	(*PendingKey)(nil),              // 1: millrace.v1.PendingKey
-	(*FlushRequest)(nil),            // 2: millrace.v1.FlushRequest
-	(*FlushReply)(nil),              // 3: millrace.v1.FlushReply
-	(*ListPendingRequest)(nil),      // 4: millrace.v1.ListPendingRequest
-	(*ListPendingReply)(nil),        // 5: millrace.v1.ListPendingReply
-	(*DiscardPendingRequest)(nil),   // 6: millrace.v1.DiscardPendingRequest
-	(*DiscardPendingReply)(nil),     // 7: millrace.v1.DiscardPendingReply
-	(*ImportAttributesRequest)(nil), // 8: millrace.v1.ImportAttributesRequest
-	(*ImportAttributesReply)(nil),   // 9: millrace.v1.ImportAttributesReply
+	(PendingKey_State)(0),           // 0: millrace.v2.PendingKey.State
+	(*PendingKey)(nil),              // 1: millrace.v2.PendingKey
+	(*FlushRequest)(nil),            // 2: millrace.v2.FlushRequest
+	(*FlushReply)(nil),              // 3: millrace.v2.FlushReply
+	(*ListPendingRequest)(nil),      // 4: millrace.v2.ListPendingRequest
+	(*ListPendingReply)(nil),        // 5: millrace.v2.ListPendingReply
+	(*DiscardPendingRequest)(nil),   // 6: millrace.v2.DiscardPendingRequest
+	(*DiscardPendingReply)(nil),     // 7: millrace.v2.DiscardPendingReply
+	(*ImportAttributesRequest)(nil), // 8: millrace.v2.ImportAttributesRequest
+	(*ImportAttributesReply)(nil),   // 9: millrace.v2.ImportAttributesReply
 }
 var file_pending_proto_depIdxs = []int32{
-	0, // 0: millrace.v1.PendingKey.state:type_name -> millrace.v1.PendingKey.State
-	1, // 1: millrace.v1.FlushReply.failed:type_name -> millrace.v1.PendingKey
-	1, // 2: millrace.v1.ListPendingReply.keys:type_name -> millrace.v1.PendingKey
-	1, // 3: millrace.v1.DiscardPendingReply.discarded:type_name -> millrace.v1.PendingKey
-	2, // 4: millrace.v1.PendingService.Flush:input_type -> millrace.v1.FlushRequest
-	4, // 5: millrace.v1.PendingService.ListPending:input_type -> millrace.v1.ListPendingRequest
-	6, // 6: millrace.v1.PendingService.DiscardPending:input_type -> millrace.v1.DiscardPendingRequest
-	8, // 7: millrace.v1.PendingService.ImportAttributes:input_type -> millrace.v1.ImportAttributesRequest
-	3, // 8: millrace.v1.PendingService.Flush:output_type -> millrace.v1.FlushReply
-	5, // 9: millrace.v1.PendingService.ListPending:output_type -> millrace.v1.ListPendingReply
-	7, // 10: millrace.v1.PendingService.DiscardPending:output_type -> millrace.v1.DiscardPendingReply
-	9, // 11: millrace.v1.PendingService.ImportAttributes:output_type -> millrace.v1.ImportAttributesReply
+	0, // 0: millrace.v2.PendingKey.state:type_name -> millrace.v2.PendingKey.State
+	1, // 1: millrace.v2.FlushReply.failed:type_name -> millrace.v2.PendingKey
+	1, // 2: millrace.v2.ListPendingReply.keys:type_name -> millrace.v2.PendingKey
+	1, // 3: millrace.v2.DiscardPendingReply.discarded:type_name -> millrace.v2.PendingKey
+	2, // 4: millrace.v2.PendingService.Flush:input_type -> millrace.v2.FlushRequest
+	4, // 5: millrace.v2.PendingService.ListPending:input_type -> millrace.v2.ListPendingRequest
+	6, // 6: millrace.v2.PendingService.DiscardPending:input_type -> millrace.v2.DiscardPendingRequest
+	8, // 7: millrace.v2.PendingService.ImportAttributes:input_type -> millrace.v2.ImportAttributesRequest
+	3, // 8: millrace.v2.PendingService.Flush:output_type -> millrace.v2.FlushReply
+	5, // 9: millrace.v2.PendingService.ListPending:output_type -> millrace.v2.ListPendingReply
+	7, // 10: millrace.v2.PendingService.DiscardPending:output_type -> millrace.v2.DiscardPendingReply
+	9, // 11: millrace.v2.PendingService.ImportAttributes:output_type -> millrace.v2.ImportAttributesReply
 	8, // [8:12] is the sub-list for method output_type
 	4, // [4:8] is the sub-list for method input_type
 	4, // [4:4] is the sub-list for extension type_name

@@ -19,10 +19,10 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	PendingService_Flush_FullMethodName            = "/millrace.v1.PendingService/Flush"
-	PendingService_ListPending_FullMethodName      = "/millrace.v1.PendingService/ListPending"
-	PendingService_DiscardPending_FullMethodName   = "/millrace.v1.PendingService/DiscardPending"
-	PendingService_ImportAttributes_FullMethodName = "/millrace.v1.PendingService/ImportAttributes"
+	PendingService_Flush_FullMethodName            = "/millrace.v2.PendingService/Flush"
+	PendingService_ListPending_FullMethodName      = "/millrace.v2.PendingService/ListPending"
+	PendingService_DiscardPending_FullMethodName   = "/millrace.v2.PendingService/DiscardPending"
+	PendingService_ImportAttributes_FullMethodName = "/millrace.v2.PendingService/ImportAttributes"
 )
 
 // PendingServiceClient is the client API for PendingService service.
@@ -232,7 +232,7 @@ func _PendingService_ImportAttributes_Handler(srv interface{}, ctx context.Conte
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
 var PendingService_ServiceDesc = grpc.ServiceDesc{
-	ServiceName: "millrace.v1.PendingService",
+	ServiceName: "millrace.v2.PendingService",
 	HandlerType: (*PendingServiceServer)(nil),
 	Methods: []grpc.MethodDesc{
 		{

@@ -138,7 +138,7 @@ var File_progress_proto protoreflect.FileDescriptor
 
 const file_progress_proto_rawDesc = "" +
 	"\n" +
-	"\x0eprogress.proto\x12\vmillrace.v1\"(\n" +
+	"\x0eprogress.proto\x12\vmillrace.v2\"(\n" +
 	"\x12GetProgressRequest\x12\x12\n" +
 	"\x04call\x18\x01 \x01(\tR\x04call\"q\n" +
 	"\fCallProgress\x12\x14\n" +
@@ -148,7 +148,7 @@ const file_progress_proto_rawDesc = "" +
 	"\vtotal_files\x18\x04 \x01(\x03R\n" +
 	"totalFiles2\\\n" +
 	"\x0fProgressService\x12I\n" +
-	"\vGetProgress\x12\x1f.millrace.v1.GetProgressRequest\x1a\x19.millrace.v1.CallProgressB\x0eZ\fmillrace/apib\x06proto3"
+	"\vGetProgress\x12\x1f.millrace.v2.GetProgressRequest\x1a\x19.millrace.v2.CallProgressB\x0eZ\fmillrace/apib\x06proto3"
 
 var (
 	file_progress_proto_rawDescOnce sync.Once
@@ -164,12 +164,12 @@ func file_progress_proto_rawDescGZIP() []byte {
 
 var file_progress_proto_msgTypes = make([]protoimpl.MessageInfo, 2)
 var file_progress_proto_goTypes = []any{
-	(*GetProgressRequest)(nil), // 0: millrace.v1.GetProgressRequest
-	(*CallProgress)(nil),       // 1: millrace.v1.CallProgress
+	(*GetProgressRequest)(nil), // 0: millrace.v2.GetProgressRequest
+	(*CallProgress)(nil),       // 1: millrace.v2.CallProgress
 }
 var file_progress_proto_depIdxs = []int32{
-	0, // 0: millrace.v1.ProgressService.GetProgress:input_type -> millrace.v1.GetProgressRequest
-	1, // 1: millrace.v1.ProgressService.GetProgress:output_type -> millrace.v1.CallProgress
+	0, // 0: millrace.v2.ProgressService.GetProgress:input_type -> millrace.v2.GetProgressRequest
+	1, // 1: millrace.v2.ProgressService.GetProgress:output_type -> millrace.v2.CallProgress
 	1, // [1:2] is the sub-list for method output_type
 	0, // [0:1] is the sub-list for method input_type
 	0, // [0:0] is the sub-list for extension type_name

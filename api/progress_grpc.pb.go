@@ -19,7 +19,7 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	ProgressService_GetProgress_FullMethodName = "/millrace.v1.ProgressService/GetProgress"
+	ProgressService_GetProgress_FullMethodName = "/millrace.v2.ProgressService/GetProgress"
 )
 
 // ProgressServiceClient is the client API for ProgressService service.
@@ -116,7 +116,7 @@ func _ProgressService_GetProgress_Handler(srv interface{}, ctx context.Context, 
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
 var ProgressService_ServiceDesc = grpc.ServiceDesc{
-	ServiceName: "millrace.v1.ProgressService",
+	ServiceName: "millrace.v2.ProgressService",
 	HandlerType: (*ProgressServiceServer)(nil),
 	Methods: []grpc.MethodDesc{
 		{

@@ -839,7 +839,7 @@ func (x *ListReplicasRequest) GetWithLengths() bool {
 type ListReplicasReply struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Replicas      []uint64               `protobuf:"varint,1,rep,packed,name=replicas,proto3" json:"replicas,omitempty"` // ascending, also from one reply to the next
-	Lengths       []int64                `protobuf:"varint,2,rep,packed,name=lengths,proto3" json:"lengths,omitempty"`   // of their files, if they were asked for; an older worker has none
+	Lengths       []int64                `protobuf:"varint,2,rep,packed,name=lengths,proto3" json:"lengths,omitempty"`   // of their files, if they were asked for
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1244,13 +1244,13 @@ var File_replica_proto protoreflect.FileDescriptor
 
 const file_replica_proto_rawDesc = "" +
 	"\n" +
-	"\rreplica.proto\x12\vmillrace.v1\x1a\x0ftreestate.proto\"\xe4\x01\n" +
+	"\rreplica.proto\x12\vmillrace.v2\x1a\x0ftreestate.proto\"\xe4\x01\n" +
 	"\rSegmentPlaces\x12\x18\n" +
 	"\asegment\x18\x01 \x01(\x04R\asegment\x125\n" +
-	"\breplicas\x18\x02 \x03(\v2\x19.millrace.v1.ReplicaPlaceR\breplicas\x12\x16\n" +
+	"\breplicas\x18\x02 \x03(\v2\x19.millrace.v2.ReplicaPlaceR\breplicas\x12\x16\n" +
 	"\x06quorum\x18\x03 \x01(\rR\x06quorum\x128\n" +
-	"\bencoding\x18\x04 \x01(\v2\x1c.millrace.v1.SegmentEncodingR\bencoding\x120\n" +
-	"\x06inline\x18\x05 \x01(\v2\x18.millrace.v1.InlineBytesR\x06inline\"\xb2\x01\n" +
+	"\bencoding\x18\x04 \x01(\v2\x1c.millrace.v2.SegmentEncodingR\bencoding\x120\n" +
+	"\x06inline\x18\x05 \x01(\v2\x18.millrace.v2.InlineBytesR\x06inline\"\xb2\x01\n" +
 	"\fReplicaPlace\x12\x16\n" +
 	"\x06worker\x18\x01 \x01(\tR\x06worker\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\x04R\x02id\x12\x16\n" +
@@ -1272,7 +1272,7 @@ const file_replica_proto_rawDesc = "" +
 	"\x12ReadExtentsRequest\x12\x16\n" +
 	"\x06worker\x18\x01 \x01(\tR\x06worker\x12\x18\n" +
 	"\areplica\x18\x02 \x01(\x04R\areplica\x121\n" +
-	"\aextents\x18\x03 \x03(\v2\x17.millrace.v1.TreeExtentR\aextents\"B\n" +
+	"\aextents\x18\x03 \x03(\v2\x17.millrace.v2.TreeExtentR\aextents\"B\n" +
 	"\x10ReadExtentsReply\x12\x12\n" +
 	"\x04data\x18\x01 \x01(\fR\x04data\x12\x1a\n" +
 	"\bchecksum\x18\x02 \x01(\aR\bchecksum\"\xad\x01\n" +
@@ -1290,7 +1290,7 @@ const file_replica_proto_rawDesc = "" +
 	"\x06worker\x18\x01 \x01(\tR\x06worker\x12\x18\n" +
 	"\areplica\x18\x02 \x01(\x04R\areplica\x12\x16\n" +
 	"\x06length\x18\x03 \x01(\x03R\x06length\x12.\n" +
-	"\x04from\x18\x04 \x01(\v2\x1a.millrace.v1.SegmentPlacesR\x04from\x12\x14\n" +
+	"\x04from\x18\x04 \x01(\v2\x1a.millrace.v2.SegmentPlacesR\x04from\x12\x14\n" +
 	"\x05shard\x18\x05 \x01(\rR\x05shard\"*\n" +
 	"\x10CopyReplicaReply\x12\x16\n" +
 	"\x06length\x18\x01 \x01(\x03R\x06length\"y\n" +
@@ -1310,20 +1310,20 @@ const file_replica_proto_rawDesc = "" +
 	"\x0eCompactRequest\x12\x16\n" +
 	"\x06worker\x18\x01 \x01(\tR\x06worker\x12\x16\n" +
 	"\x06volume\x18\x02 \x01(\x04R\x06volume\x12.\n" +
-	"\x04from\x18\x03 \x01(\v2\x1a.millrace.v1.SegmentPlacesR\x04from\x124\n" +
-	"\aextents\x18\x04 \x03(\v2\x1a.millrace.v1.ContentExtentR\aextents\x122\n" +
-	"\x06inline\x18\x05 \x03(\v2\x1a.millrace.v1.SegmentPlacesR\x06inline\"Z\n" +
+	"\x04from\x18\x03 \x01(\v2\x1a.millrace.v2.SegmentPlacesR\x04from\x124\n" +
+	"\aextents\x18\x04 \x03(\v2\x1a.millrace.v2.ContentExtentR\aextents\x122\n" +
+	"\x06inline\x18\x05 \x03(\v2\x1a.millrace.v2.SegmentPlacesR\x06inline\"Z\n" +
 	"\rContentExtent\x12\x18\n" +
 	"\acontent\x18\x01 \x01(\x04R\acontent\x12/\n" +
-	"\x06extent\x18\x02 \x01(\v2\x17.millrace.v1.TreeExtentR\x06extent\"/\n" +
+	"\x06extent\x18\x02 \x01(\v2\x17.millrace.v2.TreeExtentR\x06extent\"/\n" +
 	"\fCompactReply\x12\x1f\n" +
 	"\vmoved_bytes\x18\x01 \x01(\x03R\n" +
 	"movedBytes\"\xa1\x01\n" +
 	"\x14EncodeSegmentRequest\x12\x16\n" +
 	"\x06worker\x18\x01 \x01(\tR\x06worker\x12.\n" +
-	"\x04from\x18\x02 \x01(\v2\x1a.millrace.v1.SegmentPlacesR\x04from\x12\x16\n" +
+	"\x04from\x18\x02 \x01(\v2\x1a.millrace.v2.SegmentPlacesR\x04from\x12\x16\n" +
 	"\x06length\x18\x03 \x01(\x03R\x06length\x12)\n" +
-	"\x02to\x18\x04 \x03(\v2\x19.millrace.v1.ReplicaPlaceR\x02to\"\x93\x02\n" +
+	"\x02to\x18\x04 \x03(\v2\x19.millrace.v2.ReplicaPlaceR\x02to\"\x93\x02\n" +
 	"\n" +
 	"DiskReport\x12\x14\n" +
 	"\x05epoch\x18\x01 \x01(\x06R\x05epoch\x12\x1d\n" +
@@ -1340,14 +1340,14 @@ const file_replica_proto_rawDesc = "" +
 	"\x0ecapacity_bytes\x18\b \x01(\x03R\rcapacityBytes\x12\x1b\n" +
 	"\tbad_disks\x18\t \x01(\tR\bbadDisks2\x85\x05\n" +
 	"\x0eReplicaService\x12K\n" +
-	"\tReplicate\x12\x1d.millrace.v1.ReplicateRequest\x1a\x1b.millrace.v1.ReplicateReply(\x010\x01\x12M\n" +
-	"\vReadExtents\x12\x1f.millrace.v1.ReadExtentsRequest\x1a\x1d.millrace.v1.ReadExtentsReply\x12M\n" +
-	"\vReadRecords\x12\x1f.millrace.v1.ReadRecordsRequest\x1a\x1d.millrace.v1.ReadRecordsReply\x12M\n" +
-	"\vCopyReplica\x12\x1f.millrace.v1.CopyReplicaRequest\x1a\x1d.millrace.v1.CopyReplicaReply\x12P\n" +
-	"\fCheckReplica\x12 .millrace.v1.CheckReplicaRequest\x1a\x1e.millrace.v1.CheckReplicaReply\x12R\n" +
-	"\fListReplicas\x12 .millrace.v1.ListReplicasRequest\x1a\x1e.millrace.v1.ListReplicasReply0\x01\x12A\n" +
-	"\aCompact\x12\x1b.millrace.v1.CompactRequest\x1a\x19.millrace.v1.CompactReply\x12P\n" +
-	"\rEncodeSegment\x12!.millrace.v1.EncodeSegmentRequest\x1a\x1c.millrace.v1.SegmentEncodingB\x0eZ\fmillrace/apib\x06proto3"
+	"\tReplicate\x12\x1d.millrace.v2.ReplicateRequest\x1a\x1b.millrace.v2.ReplicateReply(\x010\x01\x12M\n" +
+	"\vReadExtents\x12\x1f.millrace.v2.ReadExtentsRequest\x1a\x1d.millrace.v2.ReadExtentsReply\x12M\n" +
+	"\vReadRecords\x12\x1f.millrace.v2.ReadRecordsRequest\x1a\x1d.millrace.v2.ReadRecordsReply\x12M\n" +
+	"\vCopyReplica\x12\x1f.millrace.v2.CopyReplicaRequest\x1a\x1d.millrace.v2.CopyReplicaReply\x12P\n" +
+	"\fCheckReplica\x12 .millrace.v2.CheckReplicaRequest\x1a\x1e.millrace.v2.CheckReplicaReply\x12R\n" +
+	"\fListReplicas\x12 .millrace.v2.ListReplicasRequest\x1a\x1e.millrace.v2.ListReplicasReply0\x01\x12A\n" +
+	"\aCompact\x12\x1b.millrace.v2.CompactRequest\x1a\x19.millrace.v2.CompactReply\x12P\n" +
+	"\rEncodeSegment\x12!.millrace.v2.EncodeSegmentRequest\x1a\x1c.millrace.v2.SegmentEncodingB\x0eZ\fmillrace/apib\x06proto3"
 
 var (
 	file_replica_proto_rawDescOnce sync.Once
@@ -1363,57 +1363,57 @@ func file_replica_proto_rawDescGZIP() []byte {
 
 var file_replica_proto_msgTypes = make([]protoimpl.MessageInfo, 19)
 var file_replica_proto_goTypes = []any{
-	(*SegmentPlaces)(nil),        // 0: millrace.v1.SegmentPlaces
-	(*ReplicaPlace)(nil),         // 1: millrace.v1.ReplicaPlace
-	(*ReplicateRequest)(nil),     // 2: millrace.v1.ReplicateRequest
-	(*ReplicateReply)(nil),       // 3: millrace.v1.ReplicateReply
-	(*ReadExtentsRequest)(nil),   // 4: millrace.v1.ReadExtentsRequest
-	(*ReadExtentsReply)(nil),     // 5: millrace.v1.ReadExtentsReply
-	(*ReadRecordsRequest)(nil),   // 6: millrace.v1.ReadRecordsRequest
-	(*ReadRecordsReply)(nil),     // 7: millrace.v1.ReadRecordsReply
-	(*CopyReplicaRequest)(nil),   // 8: millrace.v1.CopyReplicaRequest
-	(*CopyReplicaReply)(nil),     // 9: millrace.v1.CopyReplicaReply
-	(*CheckReplicaRequest)(nil),  // 10: millrace.v1.CheckReplicaRequest
-	(*CheckReplicaReply)(nil),    // 11: millrace.v1.CheckReplicaReply
-	(*ListReplicasRequest)(nil),  // 12: millrace.v1.ListReplicasRequest
-	(*ListReplicasReply)(nil),    // 13: millrace.v1.ListReplicasReply
-	(*CompactRequest)(nil),       // 14: millrace.v1.CompactRequest
-	(*ContentExtent)(nil),        // 15: millrace.v1.ContentExtent
-	(*CompactReply)(nil),         // 16: millrace.v1.CompactReply
-	(*EncodeSegmentRequest)(nil), // 17: millrace.v1.EncodeSegmentRequest
-	(*DiskReport)(nil),           // 18: millrace.v1.DiskReport
-	(*SegmentEncoding)(nil),      // 19: millrace.v1.SegmentEncoding
-	(*InlineBytes)(nil),          // 20: millrace.v1.InlineBytes
-	(*TreeExtent)(nil),           // 21: millrace.v1.TreeExtent
+	(*SegmentPlaces)(nil),        // 0: millrace.v2.SegmentPlaces
+	(*ReplicaPlace)(nil),         // 1: millrace.v2.ReplicaPlace
+	(*ReplicateRequest)(nil),     // 2: millrace.v2.ReplicateRequest
+	(*ReplicateReply)(nil),       // 3: millrace.v2.ReplicateReply
+	(*ReadExtentsRequest)(nil),   // 4: millrace.v2.ReadExtentsRequest
+	(*ReadExtentsReply)(nil),     // 5: millrace.v2.ReadExtentsReply
+	(*ReadRecordsRequest)(nil),   // 6: millrace.v2.ReadRecordsRequest
+	(*ReadRecordsReply)(nil),     // 7: millrace.v2.ReadRecordsReply
+	(*CopyReplicaRequest)(nil),   // 8: millrace.v2.CopyReplicaRequest
+	(*CopyReplicaReply)(nil),     // 9: millrace.v2.CopyReplicaReply
+	(*CheckReplicaRequest)(nil),  // 10: millrace.v2.CheckReplicaRequest
+	(*CheckReplicaReply)(nil),    // 11: millrace.v2.CheckReplicaReply
+	(*ListReplicasRequest)(nil),  // 12: millrace.v2.ListReplicasRequest
+	(*ListReplicasReply)(nil),    // 13: millrace.v2.ListReplicasReply
+	(*CompactRequest)(nil),       // 14: millrace.v2.CompactRequest
+	(*ContentExtent)(nil),        // 15: millrace.v2.ContentExtent
+	(*CompactReply)(nil),         // 16: millrace.v2.CompactReply
+	(*EncodeSegmentRequest)(nil), // 17: millrace.v2.EncodeSegmentRequest
+	(*DiskReport)(nil),           // 18: millrace.v2.DiskReport
+	(*SegmentEncoding)(nil),      // 19: millrace.v2.SegmentEncoding
+	(*InlineBytes)(nil),          // 20: millrace.v2.InlineBytes
+	(*TreeExtent)(nil),           // 21: millrace.v2.TreeExtent
 }
 var file_replica_proto_depIdxs = []int32{
-	1,  // 0: millrace.v1.SegmentPlaces.replicas:type_name -> millrace.v1.ReplicaPlace
-	19, // 1: millrace.v1.SegmentPlaces.encoding:type_name -> millrace.v1.SegmentEncoding
-	20, // 2: millrace.v1.SegmentPlaces.inline:type_name -> millrace.v1.InlineBytes
-	21, // 3: millrace.v1.ReadExtentsRequest.extents:type_name -> millrace.v1.TreeExtent
-	0,  // 4: millrace.v1.CopyReplicaRequest.from:type_name -> millrace.v1.SegmentPlaces
-	0,  // 5: millrace.v1.CompactRequest.from:type_name -> millrace.v1.SegmentPlaces
-	15, // 6: millrace.v1.CompactRequest.extents:type_name -> millrace.v1.ContentExtent
-	0,  // 7: millrace.v1.CompactRequest.inline:type_name -> millrace.v1.SegmentPlaces
-	21, // 8: millrace.v1.ContentExtent.extent:type_name -> millrace.v1.TreeExtent
-	0,  // 9: millrace.v1.EncodeSegmentRequest.from:type_name -> millrace.v1.SegmentPlaces
-	1,  // 10: millrace.v1.EncodeSegmentRequest.to:type_name -> millrace.v1.ReplicaPlace
-	2,  // 11: millrace.v1.ReplicaService.Replicate:input_type -> millrace.v1.ReplicateRequest
-	4,  // 12: millrace.v1.ReplicaService.ReadExtents:input_type -> millrace.v1.ReadExtentsRequest
-	6,  // 13: millrace.v1.ReplicaService.ReadRecords:input_type -> millrace.v1.ReadRecordsRequest
-	8,  // 14: millrace.v1.ReplicaService.CopyReplica:input_type -> millrace.v1.CopyReplicaRequest
-	10, // 15: millrace.v1.ReplicaService.CheckReplica:input_type -> millrace.v1.CheckReplicaRequest
-	12, // 16: millrace.v1.ReplicaService.ListReplicas:input_type -> millrace.v1.ListReplicasRequest
-	14, // 17: millrace.v1.ReplicaService.Compact:input_type -> millrace.v1.CompactRequest
-	17, // 18: millrace.v1.ReplicaService.EncodeSegment:input_type -> millrace.v1.EncodeSegmentRequest
-	3,  // 19: millrace.v1.ReplicaService.Replicate:output_type -> millrace.v1.ReplicateReply
-	5,  // 20: millrace.v1.ReplicaService.ReadExtents:output_type -> millrace.v1.ReadExtentsReply
-	7,  // 21: millrace.v1.ReplicaService.ReadRecords:output_type -> millrace.v1.ReadRecordsReply
-	9,  // 22: millrace.v1.ReplicaService.CopyReplica:output_type -> millrace.v1.CopyReplicaReply
-	11, // 23: millrace.v1.ReplicaService.CheckReplica:output_type -> millrace.v1.CheckReplicaReply
-	13, // 24: millrace.v1.ReplicaService.ListReplicas:output_type -> millrace.v1.ListReplicasReply
-	16, // 25: millrace.v1.ReplicaService.Compact:output_type -> millrace.v1.CompactReply
-	19, // 26: millrace.v1.ReplicaService.EncodeSegment:output_type -> millrace.v1.SegmentEncoding
+	1,  // 0: millrace.v2.SegmentPlaces.replicas:type_name -> millrace.v2.ReplicaPlace
+	19, // 1: millrace.v2.SegmentPlaces.encoding:type_name -> millrace.v2.SegmentEncoding
+	20, // 2: millrace.v2.SegmentPlaces.inline:type_name -> millrace.v2.InlineBytes
+	21, // 3: millrace.v2.ReadExtentsRequest.extents:type_name -> millrace.v2.TreeExtent
+	0,  // 4: millrace.v2.CopyReplicaRequest.from:type_name -> millrace.v2.SegmentPlaces
+	0,  // 5: millrace.v2.CompactRequest.from:type_name -> millrace.v2.SegmentPlaces
+	15, // 6: millrace.v2.CompactRequest.extents:type_name -> millrace.v2.ContentExtent
+	0,  // 7: millrace.v2.CompactRequest.inline:type_name -> millrace.v2.SegmentPlaces
+	21, // 8: millrace.v2.ContentExtent.extent:type_name -> millrace.v2.TreeExtent
+	0,  // 9: millrace.v2.EncodeSegmentRequest.from:type_name -> millrace.v2.SegmentPlaces
+	1,  // 10: millrace.v2.EncodeSegmentRequest.to:type_name -> millrace.v2.ReplicaPlace
+	2,  // 11: millrace.v2.ReplicaService.Replicate:input_type -> millrace.v2.ReplicateRequest
+	4,  // 12: millrace.v2.ReplicaService.ReadExtents:input_type -> millrace.v2.ReadExtentsRequest
+	6,  // 13: millrace.v2.ReplicaService.ReadRecords:input_type -> millrace.v2.ReadRecordsRequest
+	8,  // 14: millrace.v2.ReplicaService.CopyReplica:input_type -> millrace.v2.CopyReplicaRequest
+	10, // 15: millrace.v2.ReplicaService.CheckReplica:input_type -> millrace.v2.CheckReplicaRequest
+	12, // 16: millrace.v2.ReplicaService.ListReplicas:input_type -> millrace.v2.ListReplicasRequest
+	14, // 17: millrace.v2.ReplicaService.Compact:input_type -> millrace.v2.CompactRequest
+	17, // 18: millrace.v2.ReplicaService.EncodeSegment:input_type -> millrace.v2.EncodeSegmentRequest
+	3,  // 19: millrace.v2.ReplicaService.Replicate:output_type -> millrace.v2.ReplicateReply
+	5,  // 20: millrace.v2.ReplicaService.ReadExtents:output_type -> millrace.v2.ReadExtentsReply
+	7,  // 21: millrace.v2.ReplicaService.ReadRecords:output_type -> millrace.v2.ReadRecordsReply
+	9,  // 22: millrace.v2.ReplicaService.CopyReplica:output_type -> millrace.v2.CopyReplicaReply
+	11, // 23: millrace.v2.ReplicaService.CheckReplica:output_type -> millrace.v2.CheckReplicaReply
+	13, // 24: millrace.v2.ReplicaService.ListReplicas:output_type -> millrace.v2.ListReplicasReply
+	16, // 25: millrace.v2.ReplicaService.Compact:output_type -> millrace.v2.CompactReply
+	19, // 26: millrace.v2.ReplicaService.EncodeSegment:output_type -> millrace.v2.SegmentEncoding
 	19, // [19:27] is the sub-list for method output_type
 	11, // [11:19] is the sub-list for method input_type
 	11, // [11:11] is the sub-list for extension type_name

@@ -19,14 +19,14 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	ReplicaService_Replicate_FullMethodName     = "/millrace.v1.ReplicaService/Replicate"
-	ReplicaService_ReadExtents_FullMethodName   = "/millrace.v1.ReplicaService/ReadExtents"
-	ReplicaService_ReadRecords_FullMethodName   = "/millrace.v1.ReplicaService/ReadRecords"
-	ReplicaService_CopyReplica_FullMethodName   = "/millrace.v1.ReplicaService/CopyReplica"
-	ReplicaService_CheckReplica_FullMethodName  = "/millrace.v1.ReplicaService/CheckReplica"
-	ReplicaService_ListReplicas_FullMethodName  = "/millrace.v1.ReplicaService/ListReplicas"
-	ReplicaService_Compact_FullMethodName       = "/millrace.v1.ReplicaService/Compact"
-	ReplicaService_EncodeSegment_FullMethodName = "/millrace.v1.ReplicaService/EncodeSegment"
+	ReplicaService_Replicate_FullMethodName     = "/millrace.v2.ReplicaService/Replicate"
+	ReplicaService_ReadExtents_FullMethodName   = "/millrace.v2.ReplicaService/ReadExtents"
+	ReplicaService_ReadRecords_FullMethodName   = "/millrace.v2.ReplicaService/ReadRecords"
+	ReplicaService_CopyReplica_FullMethodName   = "/millrace.v2.ReplicaService/CopyReplica"
+	ReplicaService_CheckReplica_FullMethodName  = "/millrace.v2.ReplicaService/CheckReplica"
+	ReplicaService_ListReplicas_FullMethodName  = "/millrace.v2.ReplicaService/ListReplicas"
+	ReplicaService_Compact_FullMethodName       = "/millrace.v2.ReplicaService/Compact"
+	ReplicaService_EncodeSegment_FullMethodName = "/millrace.v2.ReplicaService/EncodeSegment"
 )
 
 // ReplicaServiceClient is the client API for ReplicaService service.
@@ -362,7 +362,7 @@ func _ReplicaService_EncodeSegment_Handler(srv interface{}, ctx context.Context,
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
 var ReplicaService_ServiceDesc = grpc.ServiceDesc{
-	ServiceName: "millrace.v1.ReplicaService",
+	ServiceName: "millrace.v2.ReplicaService",
 	HandlerType: (*ReplicaServiceServer)(nil),
 	Methods: []grpc.MethodDesc{
 		{

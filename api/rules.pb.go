@@ -565,36 +565,36 @@ var File_rules_proto protoreflect.FileDescriptor
 
 const file_rules_proto_rawDesc = "" +
 	"\n" +
-	"\vrules.proto\x12\vmillrace.v1\"\x94\x01\n" +
+	"\vrules.proto\x12\vmillrace.v2\"\x94\x01\n" +
 	"\x04Rule\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\fR\x04path\x12;\n" +
-	"\bsettings\x18\x02 \x03(\v2\x1f.millrace.v1.Rule.SettingsEntryR\bsettings\x1a;\n" +
+	"\bsettings\x18\x02 \x03(\v2\x1f.millrace.v2.Rule.SettingsEntryR\bsettings\x1a;\n" +
 	"\rSettingsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"J\n" +
 	"\x05Rules\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\x04R\aversion\x12'\n" +
-	"\x05rules\x18\x02 \x03(\v2\x11.millrace.v1.RuleR\x05rules\"y\n" +
+	"\x05rules\x18\x02 \x03(\v2\x11.millrace.v2.RuleR\x05rules\"y\n" +
 	"\n" +
 	"RuleStatus\x12%\n" +
-	"\x04rule\x18\x01 \x01(\v2\x11.millrace.v1.RuleR\x04rule\x12!\n" +
+	"\x04rule\x18\x01 \x01(\v2\x11.millrace.v2.RuleR\x04rule\x12!\n" +
 	"\fcached_bytes\x18\x02 \x01(\x03R\vcachedBytes\x12!\n" +
 	"\fpinned_bytes\x18\x03 \x01(\x03R\vpinnedBytes\"\xef\x01\n" +
 	"\x11ChangeRuleRequest\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\fR\x04path\x12H\n" +
-	"\bsettings\x18\x02 \x03(\v2,.millrace.v1.ChangeRuleRequest.SettingsEntryR\bsettings\x12\x16\n" +
+	"\bsettings\x18\x02 \x03(\v2,.millrace.v2.ChangeRuleRequest.SettingsEntryR\bsettings\x12\x16\n" +
 	"\x06remove\x18\x03 \x01(\bR\x06remove\x12'\n" +
 	"\x0fidempotency_key\x18\x04 \x01(\tR\x0eidempotencyKey\x1a;\n" +
 	"\rSettingsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"p\n" +
 	"\x0fChangeRuleReply\x12+\n" +
-	"\x04rule\x18\x01 \x01(\v2\x17.millrace.v1.RuleStatusR\x04rule\x12\x16\n" +
+	"\x04rule\x18\x01 \x01(\v2\x17.millrace.v2.RuleStatusR\x04rule\x12\x16\n" +
 	"\x06behind\x18\x02 \x03(\tR\x06behind\x12\x18\n" +
 	"\amissing\x18\x03 \x01(\bR\amissing\"\x12\n" +
 	"\x10ListRulesRequest\"?\n" +
 	"\x0eListRulesReply\x12-\n" +
-	"\x05rules\x18\x01 \x03(\v2\x17.millrace.v1.RuleStatusR\x05rules\"$\n" +
+	"\x05rules\x18\x01 \x03(\v2\x17.millrace.v2.RuleStatusR\x05rules\"$\n" +
 	"\x0eRulesAtRequest\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\fR\x04path\"I\n" +
 	"\vRuleSetting\x12\x10\n" +
@@ -602,15 +602,15 @@ const file_rules_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\tR\x05value\x12\x12\n" +
 	"\x04from\x18\x03 \x01(\fR\x04from\"\x86\x01\n" +
 	"\fRulesAtReply\x124\n" +
-	"\bsettings\x18\x01 \x03(\v2\x18.millrace.v1.RuleSettingR\bsettings\x12!\n" +
+	"\bsettings\x18\x01 \x03(\v2\x18.millrace.v2.RuleSettingR\bsettings\x12!\n" +
 	"\fpinned_bytes\x18\x02 \x01(\x03R\vpinnedBytes\x12\x1d\n" +
 	"\n" +
 	"refused_by\x18\x03 \x01(\tR\trefusedBy2\xe6\x01\n" +
 	"\fRulesService\x12J\n" +
 	"\n" +
-	"ChangeRule\x12\x1e.millrace.v1.ChangeRuleRequest\x1a\x1c.millrace.v1.ChangeRuleReply\x12G\n" +
-	"\tListRules\x12\x1d.millrace.v1.ListRulesRequest\x1a\x1b.millrace.v1.ListRulesReply\x12A\n" +
-	"\aRulesAt\x12\x1b.millrace.v1.RulesAtRequest\x1a\x19.millrace.v1.RulesAtReplyB\x0eZ\fmillrace/apib\x06proto3"
+	"ChangeRule\x12\x1e.millrace.v2.ChangeRuleRequest\x1a\x1c.millrace.v2.ChangeRuleReply\x12G\n" +
+	"\tListRules\x12\x1d.millrace.v2.ListRulesRequest\x1a\x1b.millrace.v2.ListRulesReply\x12A\n" +
+	"\aRulesAt\x12\x1b.millrace.v2.RulesAtRequest\x1a\x19.millrace.v2.RulesAtReplyB\x0eZ\fmillrace/apib\x06proto3"
 
 var (
 	file_rules_proto_rawDescOnce sync.Once
@@ -626,33 +626,33 @@ func file_rules_proto_rawDescGZIP() []byte {
 
 var file_rules_proto_msgTypes = make([]protoimpl.MessageInfo, 12)
 var file_rules_proto_goTypes = []any{
-	(*Rule)(nil),              // 0: millrace.v1.Rule
-	(*Rules)(nil),             // 1: millrace.v1.Rules
-	(*RuleStatus)(nil),        // 2: millrace.v1.RuleStatus
-	(*ChangeRuleRequest)(nil), // 3: millrace.v1.ChangeRuleRequest
-	(*ChangeRuleReply)(nil),   // 4: millrace.v1.ChangeRuleReply
-	(*ListRulesRequest)(nil),  // 5: millrace.v1.ListRulesRequest
-	(*ListRulesReply)(nil),    // 6: millrace.v1.ListRulesReply
-	(*RulesAtRequest)(nil),    // 7: millrace.v1.RulesAtRequest
-	(*RuleSetting)(nil),       // 8: millrace.v1.RuleSetting
-	(*RulesAtReply)(nil),      // 9: millrace.v1.RulesAtReply
-	nil,                       // 10: millrace.v1.Rule.SettingsEntry
-	nil,                       // 11: millrace.v1.ChangeRuleRequest.SettingsEntry
+	(*Rule)(nil),              // 0: millrace.v2.Rule
+	(*Rules)(nil),             // 1: millrace.v2.Rules
+	(*RuleStatus)(nil),        // 2: millrace.v2.RuleStatus
+	(*ChangeRuleRequest)(nil), // 3: millrace.v2.ChangeRuleRequest
+	(*ChangeRuleReply)(nil),   // 4: millrace.v2.ChangeRuleReply
+	(*ListRulesRequest)(nil),  // 5: millrace.v2.ListRulesRequest
+	(*ListRulesReply)(nil),    // 6: millrace.v2.ListRulesReply
+	(*RulesAtRequest)(nil),    // 7: millrace.v2.RulesAtRequest
+	(*RuleSetting)(nil),       // 8: millrace.v2.RuleSetting
+	(*RulesAtReply)(nil),      // 9: millrace.v2.RulesAtReply
+	nil,                       // 10: millrace.v2.Rule.SettingsEntry
+	nil,                       // 11: millrace.v2.ChangeRuleRequest.SettingsEntry
 }
 var file_rules_proto_depIdxs = []int32{
-	10, // 0: millrace.v1.Rule.settings:type_name -> millrace.v1.Rule.SettingsEntry
-	0,  // 1: millrace.v1.Rules.rules:type_name -> millrace.v1.Rule
-	0,  // 2: millrace.v1.RuleStatus.rule:type_name -> millrace.v1.Rule
-	11, // 3: millrace.v1.ChangeRuleRequest.settings:type_name -> millrace.v1.ChangeRuleRequest.SettingsEntry
-	2,  // 4: millrace.v1.ChangeRuleReply.rule:type_name -> millrace.v1.RuleStatus
-	2,  // 5: millrace.v1.ListRulesReply.rules:type_name -> millrace.v1.RuleStatus
-	8,  // 6: millrace.v1.RulesAtReply.settings:type_name -> millrace.v1.RuleSetting
-	3,  // 7: millrace.v1.RulesService.ChangeRule:input_type -> millrace.v1.ChangeRuleRequest
-	5,  // 8: millrace.v1.RulesService.ListRules:input_type -> millrace.v1.ListRulesRequest
-	7,  // 9: millrace.v1.RulesService.RulesAt:input_type -> millrace.v1.RulesAtRequest
-	4,  // 10: millrace.v1.RulesService.ChangeRule:output_type -> millrace.v1.ChangeRuleReply
-	6,  // 11: millrace.v1.RulesService.ListRules:output_type -> millrace.v1.ListRulesReply
-	9,  // 12: millrace.v1.RulesService.RulesAt:output_type -> millrace.v1.RulesAtReply
+	10, // 0: millrace.v2.Rule.settings:type_name -> millrace.v2.Rule.SettingsEntry
+	0,  // 1: millrace.v2.Rules.rules:type_name -> millrace.v2.Rule
+	0,  // 2: millrace.v2.RuleStatus.rule:type_name -> millrace.v2.Rule
+	11, // 3: millrace.v2.ChangeRuleRequest.settings:type_name -> millrace.v2.ChangeRuleRequest.SettingsEntry
+	2,  // 4: millrace.v2.ChangeRuleReply.rule:type_name -> millrace.v2.RuleStatus
+	2,  // 5: millrace.v2.ListRulesReply.rules:type_name -> millrace.v2.RuleStatus
+	8,  // 6: millrace.v2.RulesAtReply.settings:type_name -> millrace.v2.RuleSetting
+	3,  // 7: millrace.v2.RulesService.ChangeRule:input_type -> millrace.v2.ChangeRuleRequest
+	5,  // 8: millrace.v2.RulesService.ListRules:input_type -> millrace.v2.ListRulesRequest
+	7,  // 9: millrace.v2.RulesService.RulesAt:input_type -> millrace.v2.RulesAtRequest
+	4,  // 10: millrace.v2.RulesService.ChangeRule:output_type -> millrace.v2.ChangeRuleReply
+	6,  // 11: millrace.v2.RulesService.ListRules:output_type -> millrace.v2.ListRulesReply
+	9,  // 12: millrace.v2.RulesService.RulesAt:output_type -> millrace.v2.RulesAtReply
 	10, // [10:13] is the sub-list for method output_type
 	7,  // [7:10] is the sub-list for method input_type
 	7,  // [7:7] is the sub-list for extension type_name

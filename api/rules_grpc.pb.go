@@ -19,9 +19,9 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	RulesService_ChangeRule_FullMethodName = "/millrace.v1.RulesService/ChangeRule"
-	RulesService_ListRules_FullMethodName  = "/millrace.v1.RulesService/ListRules"
-	RulesService_RulesAt_FullMethodName    = "/millrace.v1.RulesService/RulesAt"
+	RulesService_ChangeRule_FullMethodName = "/millrace.v2.RulesService/ChangeRule"
+	RulesService_ListRules_FullMethodName  = "/millrace.v2.RulesService/ListRules"
+	RulesService_RulesAt_FullMethodName    = "/millrace.v2.RulesService/RulesAt"
 )
 
 // RulesServiceClient is the client API for RulesService service.
@@ -186,7 +186,7 @@ func _RulesService_RulesAt_Handler(srv interface{}, ctx context.Context, dec fun
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
 var RulesService_ServiceDesc = grpc.ServiceDesc{
-	ServiceName: "millrace.v1.RulesService",
+	ServiceName: "millrace.v2.RulesService",
 	HandlerType: (*RulesServiceServer)(nil),
 	Methods: []grpc.MethodDesc{
 		{

@@ -84,7 +84,7 @@ type CreateSnapshotRequest struct {
 	Source         []byte                 `protobuf:"bytes,1,opt,name=source,proto3" json:"source,omitempty"`
 	Path           []byte                 `protobuf:"bytes,2,opt,name=path,proto3" json:"path,omitempty"` // the new name; with every, the directory of the new names
 	Clone          bool                   `protobuf:"varint,3,opt,name=clone,proto3" json:"clone,omitempty"`
-	Method         SnapshotMethod         `protobuf:"varint,4,opt,name=method,proto3,enum=millrace.v1.SnapshotMethod" json:"method,omitempty"` // unspecified: the first of share, versions and copy that is possible
+	Method         SnapshotMethod         `protobuf:"varint,4,opt,name=method,proto3,enum=millrace.v2.SnapshotMethod" json:"method,omitempty"` // unspecified: the first of share, versions and copy that is possible
 	Every          string                 `protobuf:"bytes,5,opt,name=every,proto3" json:"every,omitempty"`                                    // a cron expression
 	Keep           uint32                 `protobuf:"varint,6,opt,name=keep,proto3" json:"keep,omitempty"`
 	DryRun         bool                   `protobuf:"varint,7,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
@@ -182,7 +182,7 @@ func (x *CreateSnapshotRequest) GetIdempotencyKey() string {
 type CreateSnapshotReply struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"` // of the job; 0 for a dry run
-	Method        SnapshotMethod         `protobuf:"varint,2,opt,name=method,proto3,enum=millrace.v1.SnapshotMethod" json:"method,omitempty"`
+	Method        SnapshotMethod         `protobuf:"varint,2,opt,name=method,proto3,enum=millrace.v2.SnapshotMethod" json:"method,omitempty"`
 	Reason        string                 `protobuf:"bytes,3,opt,name=reason,proto3" json:"reason,omitempty"`  // why versions are not possible, if the method was chosen for that
 	Copies        uint32                 `protobuf:"varint,4,opt,name=copies,proto3" json:"copies,omitempty"` // of each byte in segments
 	unknownFields protoimpl.UnknownFields
@@ -298,8 +298,8 @@ type SnapshotInfo struct {
 	Path          []byte                 `protobuf:"bytes,2,opt,name=path,proto3" json:"path,omitempty"`
 	Source        []byte                 `protobuf:"bytes,3,opt,name=source,proto3" json:"source,omitempty"` // as it was named then
 	Clone         bool                   `protobuf:"varint,4,opt,name=clone,proto3" json:"clone,omitempty"`
-	Method        SnapshotMethod         `protobuf:"varint,5,opt,name=method,proto3,enum=millrace.v1.SnapshotMethod" json:"method,omitempty"`
-	State         SnapshotInfo_State     `protobuf:"varint,6,opt,name=state,proto3,enum=millrace.v1.SnapshotInfo_State" json:"state,omitempty"`
+	Method        SnapshotMethod         `protobuf:"varint,5,opt,name=method,proto3,enum=millrace.v2.SnapshotMethod" json:"method,omitempty"`
+	State         SnapshotInfo_State     `protobuf:"varint,6,opt,name=state,proto3,enum=millrace.v2.SnapshotInfo_State" json:"state,omitempty"`
 	TimeMs        int64                  `protobuf:"varint,7,opt,name=time_ms,json=timeMs,proto3" json:"time_ms,omitempty"`
 	Totals        *SnapshotTotals        `protobuf:"bytes,8,opt,name=totals,proto3" json:"totals,omitempty"`                         // while it is created: what was found so far
 	DoneFiles     int64                  `protobuf:"varint,9,opt,name=done_files,json=doneFiles,proto3" json:"done_files,omitempty"` // while it is created
@@ -728,19 +728,19 @@ var File_snapshot_proto protoreflect.FileDescriptor
 
 const file_snapshot_proto_rawDesc = "" +
 	"\n" +
-	"\x0esnapshot.proto\x12\vmillrace.v1\x1a\x0ftreestate.proto\"\xfa\x01\n" +
+	"\x0esnapshot.proto\x12\vmillrace.v2\x1a\x0ftreestate.proto\"\xfa\x01\n" +
 	"\x15CreateSnapshotRequest\x12\x16\n" +
 	"\x06source\x18\x01 \x01(\fR\x06source\x12\x12\n" +
 	"\x04path\x18\x02 \x01(\fR\x04path\x12\x14\n" +
 	"\x05clone\x18\x03 \x01(\bR\x05clone\x123\n" +
-	"\x06method\x18\x04 \x01(\x0e2\x1b.millrace.v1.SnapshotMethodR\x06method\x12\x14\n" +
+	"\x06method\x18\x04 \x01(\x0e2\x1b.millrace.v2.SnapshotMethodR\x06method\x12\x14\n" +
 	"\x05every\x18\x05 \x01(\tR\x05every\x12\x12\n" +
 	"\x04keep\x18\x06 \x01(\rR\x04keep\x12\x17\n" +
 	"\adry_run\x18\a \x01(\bR\x06dryRun\x12'\n" +
 	"\x0fidempotency_key\x18\b \x01(\tR\x0eidempotencyKey\"\x8a\x01\n" +
 	"\x13CreateSnapshotReply\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x123\n" +
-	"\x06method\x18\x02 \x01(\x0e2\x1b.millrace.v1.SnapshotMethodR\x06method\x12\x16\n" +
+	"\x06method\x18\x02 \x01(\x0e2\x1b.millrace.v2.SnapshotMethodR\x06method\x12\x16\n" +
 	"\x06reason\x18\x03 \x01(\tR\x06reason\x12\x16\n" +
 	"\x06copies\x18\x04 \x01(\rR\x06copies\"%\n" +
 	"\x13WaitSnapshotRequest\x12\x0e\n" +
@@ -750,10 +750,10 @@ const file_snapshot_proto_rawDesc = "" +
 	"\x04path\x18\x02 \x01(\fR\x04path\x12\x16\n" +
 	"\x06source\x18\x03 \x01(\fR\x06source\x12\x14\n" +
 	"\x05clone\x18\x04 \x01(\bR\x05clone\x123\n" +
-	"\x06method\x18\x05 \x01(\x0e2\x1b.millrace.v1.SnapshotMethodR\x06method\x125\n" +
-	"\x05state\x18\x06 \x01(\x0e2\x1f.millrace.v1.SnapshotInfo.StateR\x05state\x12\x17\n" +
+	"\x06method\x18\x05 \x01(\x0e2\x1b.millrace.v2.SnapshotMethodR\x06method\x125\n" +
+	"\x05state\x18\x06 \x01(\x0e2\x1f.millrace.v2.SnapshotInfo.StateR\x05state\x12\x17\n" +
 	"\atime_ms\x18\a \x01(\x03R\x06timeMs\x123\n" +
-	"\x06totals\x18\b \x01(\v2\x1b.millrace.v1.SnapshotTotalsR\x06totals\x12\x1d\n" +
+	"\x06totals\x18\b \x01(\v2\x1b.millrace.v2.SnapshotTotalsR\x06totals\x12\x1d\n" +
 	"\n" +
 	"done_files\x18\t \x01(\x03R\tdoneFiles\x12\x1d\n" +
 	"\n" +
@@ -772,9 +772,9 @@ const file_snapshot_proto_rawDesc = "" +
 	"\x04path\x18\x01 \x01(\fR\x04path\x12\x14\n" +
 	"\x05after\x18\x02 \x01(\x04R\x05after\"\xa2\x01\n" +
 	"\x12ListSnapshotsReply\x127\n" +
-	"\tsnapshots\x18\x01 \x03(\v2\x19.millrace.v1.SnapshotInfoR\tsnapshots\x12\x16\n" +
+	"\tsnapshots\x18\x01 \x03(\v2\x19.millrace.v2.SnapshotInfoR\tsnapshots\x12\x16\n" +
 	"\x06cursor\x18\x02 \x01(\x04R\x06cursor\x12;\n" +
-	"\tschedules\x18\x03 \x03(\v2\x1d.millrace.v1.SnapshotScheduleR\tschedules\"\x9b\x01\n" +
+	"\tschedules\x18\x03 \x03(\v2\x1d.millrace.v2.SnapshotScheduleR\tschedules\"\x9b\x01\n" +
 	"\x10SnapshotSchedule\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\fR\x04path\x12\x16\n" +
 	"\x06source\x18\x02 \x01(\fR\x06source\x12\x14\n" +
@@ -789,10 +789,10 @@ const file_snapshot_proto_rawDesc = "" +
 	"\x13RemoveSnapshotReply\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id2\xe3\x02\n" +
 	"\x0fSnapshotService\x12V\n" +
-	"\x0eCreateSnapshot\x12\".millrace.v1.CreateSnapshotRequest\x1a .millrace.v1.CreateSnapshotReply\x12K\n" +
-	"\fWaitSnapshot\x12 .millrace.v1.WaitSnapshotRequest\x1a\x19.millrace.v1.SnapshotInfo\x12S\n" +
-	"\rListSnapshots\x12!.millrace.v1.ListSnapshotsRequest\x1a\x1f.millrace.v1.ListSnapshotsReply\x12V\n" +
-	"\x0eRemoveSnapshot\x12\".millrace.v1.RemoveSnapshotRequest\x1a .millrace.v1.RemoveSnapshotReplyB\x0eZ\fmillrace/apib\x06proto3"
+	"\x0eCreateSnapshot\x12\".millrace.v2.CreateSnapshotRequest\x1a .millrace.v2.CreateSnapshotReply\x12K\n" +
+	"\fWaitSnapshot\x12 .millrace.v2.WaitSnapshotRequest\x1a\x19.millrace.v2.SnapshotInfo\x12S\n" +
+	"\rListSnapshots\x12!.millrace.v2.ListSnapshotsRequest\x1a\x1f.millrace.v2.ListSnapshotsReply\x12V\n" +
+	"\x0eRemoveSnapshot\x12\".millrace.v2.RemoveSnapshotRequest\x1a .millrace.v2.RemoveSnapshotReplyB\x0eZ\fmillrace/apib\x06proto3"
 
 var (
 	file_snapshot_proto_rawDescOnce sync.Once
@@ -809,35 +809,35 @@ func file_snapshot_proto_rawDescGZIP() []byte {
 var file_snapshot_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
 var file_snapshot_proto_msgTypes = make([]protoimpl.MessageInfo, 9)
 var file_snapshot_proto_goTypes = []any{
-	(SnapshotInfo_State)(0),       // 0: millrace.v1.SnapshotInfo.State
-	(*CreateSnapshotRequest)(nil), // 1: millrace.v1.CreateSnapshotRequest
-	(*CreateSnapshotReply)(nil),   // 2: millrace.v1.CreateSnapshotReply
-	(*WaitSnapshotRequest)(nil),   // 3: millrace.v1.WaitSnapshotRequest
-	(*SnapshotInfo)(nil),          // 4: millrace.v1.SnapshotInfo
-	(*ListSnapshotsRequest)(nil),  // 5: millrace.v1.ListSnapshotsRequest
-	(*ListSnapshotsReply)(nil),    // 6: millrace.v1.ListSnapshotsReply
-	(*SnapshotSchedule)(nil),      // 7: millrace.v1.SnapshotSchedule
-	(*RemoveSnapshotRequest)(nil), // 8: millrace.v1.RemoveSnapshotRequest
-	(*RemoveSnapshotReply)(nil),   // 9: millrace.v1.RemoveSnapshotReply
-	(SnapshotMethod)(0),           // 10: millrace.v1.SnapshotMethod
-	(*SnapshotTotals)(nil),        // 11: millrace.v1.SnapshotTotals
+	(SnapshotInfo_State)(0),       // 0: millrace.v2.SnapshotInfo.State
+	(*CreateSnapshotRequest)(nil), // 1: millrace.v2.CreateSnapshotRequest
+	(*CreateSnapshotReply)(nil),   // 2: millrace.v2.CreateSnapshotReply
+	(*WaitSnapshotRequest)(nil),   // 3: millrace.v2.WaitSnapshotRequest
+	(*SnapshotInfo)(nil),          // 4: millrace.v2.SnapshotInfo
+	(*ListSnapshotsRequest)(nil),  // 5: millrace.v2.ListSnapshotsRequest
+	(*ListSnapshotsReply)(nil),    // 6: millrace.v2.ListSnapshotsReply
+	(*SnapshotSchedule)(nil),      // 7: millrace.v2.SnapshotSchedule
+	(*RemoveSnapshotRequest)(nil), // 8: millrace.v2.RemoveSnapshotRequest
+	(*RemoveSnapshotReply)(nil),   // 9: millrace.v2.RemoveSnapshotReply
+	(SnapshotMethod)(0),           // 10: millrace.v2.SnapshotMethod
+	(*SnapshotTotals)(nil),        // 11: millrace.v2.SnapshotTotals
 }
 var file_snapshot_proto_depIdxs = []int32{
-	10, // 0: millrace.v1.CreateSnapshotRequest.method:type_name -> millrace.v1.SnapshotMethod
-	10, // 1: millrace.v1.CreateSnapshotReply.method:type_name -> millrace.v1.SnapshotMethod
-	10, // 2: millrace.v1.SnapshotInfo.method:type_name -> millrace.v1.SnapshotMethod
-	0,  // 3: millrace.v1.SnapshotInfo.state:type_name -> millrace.v1.SnapshotInfo.State
-	11, // 4: millrace.v1.SnapshotInfo.totals:type_name -> millrace.v1.SnapshotTotals
-	4,  // 5: millrace.v1.ListSnapshotsReply.snapshots:type_name -> millrace.v1.SnapshotInfo
-	7,  // 6: millrace.v1.ListSnapshotsReply.schedules:type_name -> millrace.v1.SnapshotSchedule
-	1,  // 7: millrace.v1.SnapshotService.CreateSnapshot:input_type -> millrace.v1.CreateSnapshotRequest
-	3,  // 8: millrace.v1.SnapshotService.WaitSnapshot:input_type -> millrace.v1.WaitSnapshotRequest
-	5,  // 9: millrace.v1.SnapshotService.ListSnapshots:input_type -> millrace.v1.ListSnapshotsRequest
-	8,  // 10: millrace.v1.SnapshotService.RemoveSnapshot:input_type -> millrace.v1.RemoveSnapshotRequest
-	2,  // 11: millrace.v1.SnapshotService.CreateSnapshot:output_type -> millrace.v1.CreateSnapshotReply
-	4,  // 12: millrace.v1.SnapshotService.WaitSnapshot:output_type -> millrace.v1.SnapshotInfo
-	6,  // 13: millrace.v1.SnapshotService.ListSnapshots:output_type -> millrace.v1.ListSnapshotsReply
-	9,  // 14: millrace.v1.SnapshotService.RemoveSnapshot:output_type -> millrace.v1.RemoveSnapshotReply
+	10, // 0: millrace.v2.CreateSnapshotRequest.method:type_name -> millrace.v2.SnapshotMethod
+	10, // 1: millrace.v2.CreateSnapshotReply.method:type_name -> millrace.v2.SnapshotMethod
+	10, // 2: millrace.v2.SnapshotInfo.method:type_name -> millrace.v2.SnapshotMethod
+	0,  // 3: millrace.v2.SnapshotInfo.state:type_name -> millrace.v2.SnapshotInfo.State
+	11, // 4: millrace.v2.SnapshotInfo.totals:type_name -> millrace.v2.SnapshotTotals
+	4,  // 5: millrace.v2.ListSnapshotsReply.snapshots:type_name -> millrace.v2.SnapshotInfo
+	7,  // 6: millrace.v2.ListSnapshotsReply.schedules:type_name -> millrace.v2.SnapshotSchedule
+	1,  // 7: millrace.v2.SnapshotService.CreateSnapshot:input_type -> millrace.v2.CreateSnapshotRequest
+	3,  // 8: millrace.v2.SnapshotService.WaitSnapshot:input_type -> millrace.v2.WaitSnapshotRequest
+	5,  // 9: millrace.v2.SnapshotService.ListSnapshots:input_type -> millrace.v2.ListSnapshotsRequest
+	8,  // 10: millrace.v2.SnapshotService.RemoveSnapshot:input_type -> millrace.v2.RemoveSnapshotRequest
+	2,  // 11: millrace.v2.SnapshotService.CreateSnapshot:output_type -> millrace.v2.CreateSnapshotReply
+	4,  // 12: millrace.v2.SnapshotService.WaitSnapshot:output_type -> millrace.v2.SnapshotInfo
+	6,  // 13: millrace.v2.SnapshotService.ListSnapshots:output_type -> millrace.v2.ListSnapshotsReply
+	9,  // 14: millrace.v2.SnapshotService.RemoveSnapshot:output_type -> millrace.v2.RemoveSnapshotReply
 	11, // [11:15] is the sub-list for method output_type
 	7,  // [7:11] is the sub-list for method input_type
 	7,  // [7:7] is the sub-list for extension type_name

@@ -19,10 +19,10 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	SnapshotService_CreateSnapshot_FullMethodName = "/millrace.v1.SnapshotService/CreateSnapshot"
-	SnapshotService_WaitSnapshot_FullMethodName   = "/millrace.v1.SnapshotService/WaitSnapshot"
-	SnapshotService_ListSnapshots_FullMethodName  = "/millrace.v1.SnapshotService/ListSnapshots"
-	SnapshotService_RemoveSnapshot_FullMethodName = "/millrace.v1.SnapshotService/RemoveSnapshot"
+	SnapshotService_CreateSnapshot_FullMethodName = "/millrace.v2.SnapshotService/CreateSnapshot"
+	SnapshotService_WaitSnapshot_FullMethodName   = "/millrace.v2.SnapshotService/WaitSnapshot"
+	SnapshotService_ListSnapshots_FullMethodName  = "/millrace.v2.SnapshotService/ListSnapshots"
+	SnapshotService_RemoveSnapshot_FullMethodName = "/millrace.v2.SnapshotService/RemoveSnapshot"
 )
 
 // SnapshotServiceClient is the client API for SnapshotService service.
@@ -224,7 +224,7 @@ func _SnapshotService_RemoveSnapshot_Handler(srv interface{}, ctx context.Contex
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
 var SnapshotService_ServiceDesc = grpc.ServiceDesc{
-	ServiceName: "millrace.v1.SnapshotService",
+	ServiceName: "millrace.v2.SnapshotService",
 	HandlerType: (*SnapshotServiceServer)(nil),
 	Methods: []grpc.MethodDesc{
 		{

@@ -1154,7 +1154,6 @@ type RenewReply struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
 	Expired     bool                   `protobuf:"varint,1,opt,name=expired,proto3" json:"expired,omitempty"`
 	Truncations []*PendingTruncation   `protobuf:"bytes,7,rep,name=truncations,proto3" json:"truncations,omitempty"`
-	Recording   bool                   `protobuf:"varint,8,opt,name=recording,proto3" json:"recording,omitempty"` // as in DraftReply
 	Takeover    uint64                 `protobuf:"fixed64,11,opt,name=takeover,proto3" json:"takeover,omitempty"` // a new leader holds changes back for the read leases that this client may have
 	// The others are for workers.
 	Tombstones     []uint64 `protobuf:"varint,2,rep,packed,name=tombstones,proto3" json:"tombstones,omitempty"`                         // replicas that it is to delete
@@ -1211,13 +1210,6 @@ func (x *RenewReply) GetTruncations() []*PendingTruncation {
 		return x.Truncations
 	}
 	return nil
-}
-
-func (x *RenewReply) GetRecording() bool {
-	if x != nil {
-		return x.Recording
-	}
-	return false
 }
 
 func (x *RenewReply) GetTakeover() uint64 {
@@ -2172,7 +2164,7 @@ var File_tree_proto protoreflect.FileDescriptor
 const file_tree_proto_rawDesc = "" +
 	"\n" +
 	"\n" +
-	"tree.proto\x12\vmillrace.v1\x1a\faccess.proto\x1a\fcommon.proto\x1a\rreplica.proto\x1a\x0ftreestate.proto\"\x88\x01\n" +
+	"tree.proto\x12\vmillrace.v2\x1a\faccess.proto\x1a\fcommon.proto\x1a\rreplica.proto\x1a\x0ftreestate.proto\"\x88\x01\n" +
 	"\x11TreeLookupRequest\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\fR\x04name\x12\x16\n" +
@@ -2180,7 +2172,7 @@ const file_tree_proto_rawDesc = "" +
 	"\bto_write\x18\x03 \x01(\bR\atoWrite\x12\x16\n" +
 	"\x06secure\x18\x04 \x01(\bR\x06secure\"\xb1\x01\n" +
 	"\x0fTreeLookupReply\x12(\n" +
-	"\x05entry\x18\x01 \x01(\v2\x12.millrace.v1.EntryR\x05entry\x12\x10\n" +
+	"\x05entry\x18\x01 \x01(\v2\x12.millrace.v2.EntryR\x05entry\x12\x10\n" +
 	"\x03dir\x18\x02 \x01(\fR\x03dir\x12\x18\n" +
 	"\acopying\x18\x03 \x01(\bR\acopying\x12\x16\n" +
 	"\x06leased\x18\x04 \x01(\bR\x06leased\x12\x1a\n" +
@@ -2191,25 +2183,25 @@ const file_tree_proto_rawDesc = "" +
 	"\x05after\x18\x02 \x01(\fR\x05after\x12\x16\n" +
 	"\x06holder\x18\x03 \x01(\x06R\x06holder\"\x86\x01\n" +
 	"\x10TreeReadDirReply\x12,\n" +
-	"\aentries\x18\x01 \x03(\v2\x12.millrace.v1.EntryR\aentries\x12\x16\n" +
+	"\aentries\x18\x01 \x03(\v2\x12.millrace.v2.EntryR\aentries\x12\x16\n" +
 	"\x06cursor\x18\x02 \x01(\fR\x06cursor\x12\x14\n" +
 	"\x05names\x18\x03 \x03(\fR\x05names\x12\x16\n" +
 	"\x06leased\x18\x04 \x01(\fR\x06leased\"=\n" +
 	"\x0fTreeXattrsReply\x12*\n" +
-	"\x06xattrs\x18\x01 \x03(\v2\x12.millrace.v1.XattrR\x06xattrs\"\x86\x02\n" +
+	"\x06xattrs\x18\x01 \x03(\v2\x12.millrace.v2.XattrR\x06xattrs\"\x86\x02\n" +
 	"\x0fTreeChangeReply\x12(\n" +
-	"\x05entry\x18\x01 \x01(\v2\x12.millrace.v1.EntryR\x05entry\x12\x18\n" +
+	"\x05entry\x18\x01 \x01(\v2\x12.millrace.v2.EntryR\x05entry\x12\x18\n" +
 	"\aexpired\x18\x02 \x01(\bR\aexpired\x12\x1d\n" +
 	"\n" +
 	"never_made\x18\b \x01(\bR\tneverMade\x12\x18\n" +
 	"\arewrite\x18\x03 \x03(\x04R\arewrite\x12\x18\n" +
 	"\acopying\x18\x06 \x01(\bR\acopying\x12,\n" +
-	"\acopy_up\x18\x04 \x01(\v2\x13.millrace.v1.CopyUpR\x06copyUp\x12\x12\n" +
+	"\acopy_up\x18\x04 \x01(\v2\x13.millrace.v2.CopyUpR\x06copyUp\x12\x12\n" +
 	"\x04full\x18\x05 \x01(\bR\x04full\x12\x1a\n" +
 	"\bdegraded\x18\a \x01(\bR\bdegraded\"U\n" +
 	"\x06CopyUp\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x125\n" +
-	"\aversion\x18\x02 \x01(\v2\x1b.millrace.v1.ExtentsRequestR\aversion\"e\n" +
+	"\aversion\x18\x02 \x01(\v2\x1b.millrace.v2.ExtentsRequestR\aversion\"e\n" +
 	"\x0fFindNextRequest\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x10\n" +
 	"\x03tag\x18\x02 \x01(\fR\x03tag\x12\x16\n" +
@@ -2232,10 +2224,10 @@ const file_tree_proto_rawDesc = "" +
 	"\x0fListKeptRequest\x12\x14\n" +
 	"\x05after\x18\x01 \x01(\x04R\x05after\"=\n" +
 	"\rListKeptReply\x12,\n" +
-	"\x04kept\x18\x01 \x03(\v2\x18.millrace.v1.KeptVersionR\x04kept\"\x98\x01\n" +
+	"\x04kept\x18\x01 \x03(\v2\x18.millrace.v2.KeptVersionR\x04kept\"\x98\x01\n" +
 	"\vKeptVersion\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12(\n" +
-	"\x05entry\x18\x02 \x01(\v2\x12.millrace.v1.EntryR\x05entry\x12\x19\n" +
+	"\x05entry\x18\x02 \x01(\v2\x12.millrace.v2.EntryR\x05entry\x12\x19\n" +
 	"\bbase_tag\x18\x03 \x01(\fR\abaseTag\x12\x19\n" +
 	"\bsince_ms\x18\x04 \x01(\x03R\asinceMs\x12\x19\n" +
 	"\buntil_ms\x18\x05 \x01(\x03R\auntilMs\"$\n" +
@@ -2250,13 +2242,12 @@ const file_tree_proto_rawDesc = "" +
 	"\fRenewRequest\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x12\n" +
 	"\x04open\x18\x02 \x03(\x04R\x04open\x12+\n" +
-	"\x04disk\x18\x03 \x01(\v2\x17.millrace.v1.DiskReportR\x04disk\x12\x1a\n" +
-	"\btakeover\x18\x04 \x01(\x06R\btakeover\"\x92\x03\n" +
+	"\x04disk\x18\x03 \x01(\v2\x17.millrace.v2.DiskReportR\x04disk\x12\x1a\n" +
+	"\btakeover\x18\x04 \x01(\x06R\btakeover\"\xf4\x02\n" +
 	"\n" +
 	"RenewReply\x12\x18\n" +
 	"\aexpired\x18\x01 \x01(\bR\aexpired\x12@\n" +
-	"\vtruncations\x18\a \x03(\v2\x1e.millrace.v1.PendingTruncationR\vtruncations\x12\x1c\n" +
-	"\trecording\x18\b \x01(\bR\trecording\x12\x1a\n" +
+	"\vtruncations\x18\a \x03(\v2\x1e.millrace.v2.PendingTruncationR\vtruncations\x12\x1a\n" +
 	"\btakeover\x18\v \x01(\x06R\btakeover\x12\x1e\n" +
 	"\n" +
 	"tombstones\x18\x02 \x03(\x04R\n" +
@@ -2288,18 +2279,18 @@ const file_tree_proto_rawDesc = "" +
 	"\asession\x18\x01 \x01(\x04R\asession\"\x0e\n" +
 	"\fReleaseReply\"r\n" +
 	"\x15ChangeSegmentsRequest\x12#\n" +
-	"\x02op\x18\x01 \x01(\v2\x13.millrace.v1.TreeOpR\x02op\x12\x14\n" +
+	"\x02op\x18\x01 \x01(\v2\x13.millrace.v2.TreeOpR\x02op\x12\x14\n" +
 	"\x05avoid\x18\x02 \x03(\tR\x05avoid\x12\x1e\n" +
 	"\n" +
 	"compaction\x18\x03 \x01(\bR\n" +
 	"compaction\"i\n" +
 	"\x13ChangeSegmentsReply\x12\x18\n" +
 	"\aexpired\x18\x01 \x01(\bR\aexpired\x128\n" +
-	"\tallocated\x18\x02 \x03(\v2\x1a.millrace.v1.SegmentPlacesR\tallocated\"\x99\x01\n" +
+	"\tallocated\x18\x02 \x03(\v2\x1a.millrace.v2.SegmentPlacesR\tallocated\"\x99\x01\n" +
 	"\x11TreeCommitRequest\x12#\n" +
-	"\x02op\x18\x01 \x01(\v2\x13.millrace.v1.TreeOpR\x02op\x12\x12\n" +
+	"\x02op\x18\x01 \x01(\v2\x13.millrace.v2.TreeOpR\x02op\x12\x12\n" +
 	"\x04path\x18\x02 \x01(\fR\x04path\x12+\n" +
-	"\x06rights\x18\x03 \x01(\v2\x13.millrace.v1.RightsR\x06rights\x12\x1e\n" +
+	"\x06rights\x18\x03 \x01(\v2\x13.millrace.v2.RightsR\x06rights\x12\x1e\n" +
 	"\n" +
 	"subscriber\x18\x04 \x01(\tR\n" +
 	"subscriber\"\xc3\x02\n" +
@@ -2311,26 +2302,26 @@ const file_tree_proto_rawDesc = "" +
 	"\x06offset\x18\x05 \x01(\x03R\x06offset\x12\x16\n" +
 	"\x06length\x18\x06 \x01(\x03R\x06length\x12\x1c\n" +
 	"\tsignature\x18\a \x01(\fR\tsignature\x12+\n" +
-	"\x06rights\x18\b \x01(\v2\x13.millrace.v1.RightsR\x06rights\x12!\n" +
+	"\x06rights\x18\b \x01(\v2\x13.millrace.v2.RightsR\x06rights\x12!\n" +
 	"\fwith_headers\x18\t \x01(\bR\vwithHeaders\x12\x14\n" +
 	"\x05inode\x18\n" +
 	" \x01(\x04R\x05inode\x12+\n" +
-	"\x05draft\x18\v \x01(\v2\x15.millrace.v1.DraftRefR\x05draft\"\x9b\x04\n" +
+	"\x05draft\x18\v \x01(\v2\x15.millrace.v2.DraftRefR\x05draft\"\x9b\x04\n" +
 	"\fExtentsReply\x121\n" +
-	"\aextents\x18\x01 \x03(\v2\x17.millrace.v1.TreeExtentR\aextents\x12\x10\n" +
+	"\aextents\x18\x01 \x03(\v2\x17.millrace.v2.TreeExtentR\aextents\x12\x10\n" +
 	"\x03end\x18\x02 \x01(\x03R\x03end\x12=\n" +
-	"\x06places\x18\x03 \x03(\v2%.millrace.v1.ExtentsReply.PlacesEntryR\x06places\x12@\n" +
-	"\aheaders\x18\x04 \x03(\v2&.millrace.v1.ExtentsReply.HeadersEntryR\aheaders\x12\x19\n" +
+	"\x06places\x18\x03 \x03(\v2%.millrace.v2.ExtentsReply.PlacesEntryR\x06places\x12@\n" +
+	"\aheaders\x18\x04 \x03(\v2&.millrace.v2.ExtentsReply.HeadersEntryR\aheaders\x12\x19\n" +
 	"\bmtime_ns\x18\x05 \x01(\x03R\amtimeNs\x12\x14\n" +
 	"\x05holes\x18\b \x01(\x03R\x05holes\x12\x1a\n" +
 	"\bchanging\x18\t \x01(\bR\bchanging\x12\x14\n" +
 	"\x05since\x18\n" +
 	" \x01(\x04R\x05since\x121\n" +
-	"\x06object\x18\x06 \x01(\v2\x19.millrace.v1.StoredObjectR\x06object\x12\x1c\n" +
+	"\x06object\x18\x06 \x01(\v2\x19.millrace.v2.StoredObjectR\x06object\x12\x1c\n" +
 	"\trewriting\x18\a \x01(\bR\trewriting\x1aU\n" +
 	"\vPlacesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\x04R\x03key\x120\n" +
-	"\x05value\x18\x02 \x01(\v2\x1a.millrace.v1.SegmentPlacesR\x05value:\x028\x01\x1a:\n" +
+	"\x05value\x18\x02 \x01(\v2\x1a.millrace.v2.SegmentPlacesR\x05value:\x028\x01\x1a:\n" +
 	"\fHeadersEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01\"=\n" +
@@ -2338,33 +2329,33 @@ const file_tree_proto_rawDesc = "" +
 	"\x06volume\x18\x01 \x01(\x04R\x06volume\x12\x12\n" +
 	"\x04path\x18\x02 \x01(\fR\x04path\"7\n" +
 	"\x10StepDraftRequest\x12#\n" +
-	"\x02op\x18\x01 \x01(\v2\x13.millrace.v1.TreeOpR\x02op\"\xc8\x01\n" +
+	"\x02op\x18\x01 \x01(\v2\x13.millrace.v2.TreeOpR\x02op\"\xc8\x01\n" +
 	"\x0eStepDraftReply\x12\x18\n" +
 	"\aexpired\x18\x01 \x01(\bR\aexpired\x12\x18\n" +
 	"\arewrite\x18\x02 \x03(\x04R\arewrite\x124\n" +
-	"\tsavepoint\x18\x03 \x01(\v2\x16.millrace.v1.SavepointR\tsavepoint\x12.\n" +
-	"\x06ranges\x18\x04 \x03(\v2\x16.millrace.v1.ByteRangeR\x06ranges\x12\x1c\n" +
+	"\tsavepoint\x18\x03 \x01(\v2\x16.millrace.v2.SavepointR\tsavepoint\x12.\n" +
+	"\x06ranges\x18\x04 \x03(\v2\x16.millrace.v2.ByteRangeR\x06ranges\x12\x1c\n" +
 	"\tcommitted\x18\x05 \x01(\bR\tcommitted2\xca\x04\n" +
 	"\vTreeService\x12F\n" +
-	"\x06Lookup\x12\x1e.millrace.v1.TreeLookupRequest\x1a\x1c.millrace.v1.TreeLookupReply\x12I\n" +
-	"\aReadDir\x12\x1f.millrace.v1.TreeReadDirRequest\x1a\x1d.millrace.v1.TreeReadDirReply\x12K\n" +
-	"\vInodeXattrs\x12\x1e.millrace.v1.TreeLookupRequest\x1a\x1c.millrace.v1.TreeXattrsReply\x12;\n" +
-	"\x06Change\x12\x13.millrace.v1.TreeOp\x1a\x1c.millrace.v1.TreeChangeReply\x12D\n" +
-	"\bFindNext\x12\x1c.millrace.v1.FindNextRequest\x1a\x1a.millrace.v1.FindNextReply\x12C\n" +
-	"\x05Space\x12\x1d.millrace.v1.TreeSpaceRequest\x1a\x1b.millrace.v1.TreeSpaceReply\x12D\n" +
-	"\bListKept\x12\x1c.millrace.v1.ListKeptRequest\x1a\x1a.millrace.v1.ListKeptReply\x12M\n" +
-	"\vDiscardKept\x12\x1f.millrace.v1.DiscardKeptRequest\x1a\x1d.millrace.v1.DiscardKeptReply2\xa2\x02\n" +
+	"\x06Lookup\x12\x1e.millrace.v2.TreeLookupRequest\x1a\x1c.millrace.v2.TreeLookupReply\x12I\n" +
+	"\aReadDir\x12\x1f.millrace.v2.TreeReadDirRequest\x1a\x1d.millrace.v2.TreeReadDirReply\x12K\n" +
+	"\vInodeXattrs\x12\x1e.millrace.v2.TreeLookupRequest\x1a\x1c.millrace.v2.TreeXattrsReply\x12;\n" +
+	"\x06Change\x12\x13.millrace.v2.TreeOp\x1a\x1c.millrace.v2.TreeChangeReply\x12D\n" +
+	"\bFindNext\x12\x1c.millrace.v2.FindNextRequest\x1a\x1a.millrace.v2.FindNextReply\x12C\n" +
+	"\x05Space\x12\x1d.millrace.v2.TreeSpaceRequest\x1a\x1b.millrace.v2.TreeSpaceReply\x12D\n" +
+	"\bListKept\x12\x1c.millrace.v2.ListKeptRequest\x1a\x1a.millrace.v2.ListKeptReply\x12M\n" +
+	"\vDiscardKept\x12\x1f.millrace.v2.DiscardKeptRequest\x1a\x1d.millrace.v2.DiscardKeptReply2\xa2\x02\n" +
 	"\x0eSessionService\x12A\n" +
-	"\aAcquire\x12\x1b.millrace.v1.AcquireRequest\x1a\x19.millrace.v1.AcquireReply\x12;\n" +
-	"\x05Renew\x12\x19.millrace.v1.RenewRequest\x1a\x17.millrace.v1.RenewReply\x12A\n" +
-	"\aRelease\x12\x1b.millrace.v1.ReleaseRequest\x1a\x19.millrace.v1.ReleaseReply\x12M\n" +
-	"\vRenewLeases\x12\x1f.millrace.v1.RenewLeasesRequest\x1a\x1d.millrace.v1.RenewLeasesReply2\x84\x03\n" +
+	"\aAcquire\x12\x1b.millrace.v2.AcquireRequest\x1a\x19.millrace.v2.AcquireReply\x12;\n" +
+	"\x05Renew\x12\x19.millrace.v2.RenewRequest\x1a\x17.millrace.v2.RenewReply\x12A\n" +
+	"\aRelease\x12\x1b.millrace.v2.ReleaseRequest\x1a\x19.millrace.v2.ReleaseReply\x12M\n" +
+	"\vRenewLeases\x12\x1f.millrace.v2.RenewLeasesRequest\x1a\x1d.millrace.v2.RenewLeasesReply2\x84\x03\n" +
 	"\x0eSegmentService\x12V\n" +
-	"\x0eChangeSegments\x12\".millrace.v1.ChangeSegmentsRequest\x1a .millrace.v1.ChangeSegmentsReply\x12F\n" +
-	"\x06Commit\x12\x1e.millrace.v1.TreeCommitRequest\x1a\x1c.millrace.v1.TreeChangeReply\x12A\n" +
-	"\aExtents\x12\x1b.millrace.v1.ExtentsRequest\x1a\x19.millrace.v1.ExtentsReply\x12F\n" +
-	"\bStatFile\x12\x1c.millrace.v1.StatFileRequest\x1a\x1c.millrace.v1.TreeLookupReply\x12G\n" +
-	"\tStepDraft\x12\x1d.millrace.v1.StepDraftRequest\x1a\x1b.millrace.v1.StepDraftReplyB\x0eZ\fmillrace/apib\x06proto3"
+	"\x0eChangeSegments\x12\".millrace.v2.ChangeSegmentsRequest\x1a .millrace.v2.ChangeSegmentsReply\x12F\n" +
+	"\x06Commit\x12\x1e.millrace.v2.TreeCommitRequest\x1a\x1c.millrace.v2.TreeChangeReply\x12A\n" +
+	"\aExtents\x12\x1b.millrace.v2.ExtentsRequest\x1a\x19.millrace.v2.ExtentsReply\x12F\n" +
+	"\bStatFile\x12\x1c.millrace.v2.StatFileRequest\x1a\x1c.millrace.v2.TreeLookupReply\x12G\n" +
+	"\tStepDraft\x12\x1d.millrace.v2.StepDraftRequest\x1a\x1b.millrace.v2.StepDraftReplyB\x0eZ\fmillrace/apib\x06proto3"
 
 var (
 	file_tree_proto_rawDescOnce sync.Once
@@ -2380,112 +2371,112 @@ func file_tree_proto_rawDescGZIP() []byte {
 
 var file_tree_proto_msgTypes = make([]protoimpl.MessageInfo, 35)
 var file_tree_proto_goTypes = []any{
-	(*TreeLookupRequest)(nil),     // 0: millrace.v1.TreeLookupRequest
-	(*TreeLookupReply)(nil),       // 1: millrace.v1.TreeLookupReply
-	(*TreeReadDirRequest)(nil),    // 2: millrace.v1.TreeReadDirRequest
-	(*TreeReadDirReply)(nil),      // 3: millrace.v1.TreeReadDirReply
-	(*TreeXattrsReply)(nil),       // 4: millrace.v1.TreeXattrsReply
-	(*TreeChangeReply)(nil),       // 5: millrace.v1.TreeChangeReply
-	(*CopyUp)(nil),                // 6: millrace.v1.CopyUp
-	(*FindNextRequest)(nil),       // 7: millrace.v1.FindNextRequest
-	(*FindNextReply)(nil),         // 8: millrace.v1.FindNextReply
-	(*TreeSpaceRequest)(nil),      // 9: millrace.v1.TreeSpaceRequest
-	(*TreeSpaceReply)(nil),        // 10: millrace.v1.TreeSpaceReply
-	(*ListKeptRequest)(nil),       // 11: millrace.v1.ListKeptRequest
-	(*ListKeptReply)(nil),         // 12: millrace.v1.ListKeptReply
-	(*KeptVersion)(nil),           // 13: millrace.v1.KeptVersion
-	(*DiscardKeptRequest)(nil),    // 14: millrace.v1.DiscardKeptRequest
-	(*DiscardKeptReply)(nil),      // 15: millrace.v1.DiscardKeptReply
-	(*AcquireRequest)(nil),        // 16: millrace.v1.AcquireRequest
-	(*AcquireReply)(nil),          // 17: millrace.v1.AcquireReply
-	(*RenewRequest)(nil),          // 18: millrace.v1.RenewRequest
-	(*RenewReply)(nil),            // 19: millrace.v1.RenewReply
-	(*PendingTruncation)(nil),     // 20: millrace.v1.PendingTruncation
-	(*RenewLeasesRequest)(nil),    // 21: millrace.v1.RenewLeasesRequest
-	(*RenewLeasesReply)(nil),      // 22: millrace.v1.RenewLeasesReply
-	(*ReleaseRequest)(nil),        // 23: millrace.v1.ReleaseRequest
-	(*ReleaseReply)(nil),          // 24: millrace.v1.ReleaseReply
-	(*ChangeSegmentsRequest)(nil), // 25: millrace.v1.ChangeSegmentsRequest
-	(*ChangeSegmentsReply)(nil),   // 26: millrace.v1.ChangeSegmentsReply
-	(*TreeCommitRequest)(nil),     // 27: millrace.v1.TreeCommitRequest
-	(*ExtentsRequest)(nil),        // 28: millrace.v1.ExtentsRequest
-	(*ExtentsReply)(nil),          // 29: millrace.v1.ExtentsReply
-	(*StatFileRequest)(nil),       // 30: millrace.v1.StatFileRequest
-	(*StepDraftRequest)(nil),      // 31: millrace.v1.StepDraftRequest
-	(*StepDraftReply)(nil),        // 32: millrace.v1.StepDraftReply
-	nil,                           // 33: millrace.v1.ExtentsReply.PlacesEntry
-	nil,                           // 34: millrace.v1.ExtentsReply.HeadersEntry
-	(*Entry)(nil),                 // 35: millrace.v1.Entry
-	(*Xattr)(nil),                 // 36: millrace.v1.Xattr
-	(*DiskReport)(nil),            // 37: millrace.v1.DiskReport
-	(*TreeOp)(nil),                // 38: millrace.v1.TreeOp
-	(*SegmentPlaces)(nil),         // 39: millrace.v1.SegmentPlaces
-	(*Rights)(nil),                // 40: millrace.v1.Rights
-	(*DraftRef)(nil),              // 41: millrace.v1.DraftRef
-	(*TreeExtent)(nil),            // 42: millrace.v1.TreeExtent
-	(*StoredObject)(nil),          // 43: millrace.v1.StoredObject
-	(*Savepoint)(nil),             // 44: millrace.v1.Savepoint
-	(*ByteRange)(nil),             // 45: millrace.v1.ByteRange
+	(*TreeLookupRequest)(nil),     // 0: millrace.v2.TreeLookupRequest
+	(*TreeLookupReply)(nil),       // 1: millrace.v2.TreeLookupReply
+	(*TreeReadDirRequest)(nil),    // 2: millrace.v2.TreeReadDirRequest
+	(*TreeReadDirReply)(nil),      // 3: millrace.v2.TreeReadDirReply
+	(*TreeXattrsReply)(nil),       // 4: millrace.v2.TreeXattrsReply
+	(*TreeChangeReply)(nil),       // 5: millrace.v2.TreeChangeReply
+	(*CopyUp)(nil),                // 6: millrace.v2.CopyUp
+	(*FindNextRequest)(nil),       // 7: millrace.v2.FindNextRequest
+	(*FindNextReply)(nil),         // 8: millrace.v2.FindNextReply
+	(*TreeSpaceRequest)(nil),      // 9: millrace.v2.TreeSpaceRequest
+	(*TreeSpaceReply)(nil),        // 10: millrace.v2.TreeSpaceReply
+	(*ListKeptRequest)(nil),       // 11: millrace.v2.ListKeptRequest
+	(*ListKeptReply)(nil),         // 12: millrace.v2.ListKeptReply
+	(*KeptVersion)(nil),           // 13: millrace.v2.KeptVersion
+	(*DiscardKeptRequest)(nil),    // 14: millrace.v2.DiscardKeptRequest
+	(*DiscardKeptReply)(nil),      // 15: millrace.v2.DiscardKeptReply
+	(*AcquireRequest)(nil),        // 16: millrace.v2.AcquireRequest
+	(*AcquireReply)(nil),          // 17: millrace.v2.AcquireReply
+	(*RenewRequest)(nil),          // 18: millrace.v2.RenewRequest
+	(*RenewReply)(nil),            // 19: millrace.v2.RenewReply
+	(*PendingTruncation)(nil),     // 20: millrace.v2.PendingTruncation
+	(*RenewLeasesRequest)(nil),    // 21: millrace.v2.RenewLeasesRequest
+	(*RenewLeasesReply)(nil),      // 22: millrace.v2.RenewLeasesReply
+	(*ReleaseRequest)(nil),        // 23: millrace.v2.ReleaseRequest
+	(*ReleaseReply)(nil),          // 24: millrace.v2.ReleaseReply
+	(*ChangeSegmentsRequest)(nil), // 25: millrace.v2.ChangeSegmentsRequest
+	(*ChangeSegmentsReply)(nil),   // 26: millrace.v2.ChangeSegmentsReply
+	(*TreeCommitRequest)(nil),     // 27: millrace.v2.TreeCommitRequest
+	(*ExtentsRequest)(nil),        // 28: millrace.v2.ExtentsRequest
+	(*ExtentsReply)(nil),          // 29: millrace.v2.ExtentsReply
+	(*StatFileRequest)(nil),       // 30: millrace.v2.StatFileRequest
+	(*StepDraftRequest)(nil),      // 31: millrace.v2.StepDraftRequest
+	(*StepDraftReply)(nil),        // 32: millrace.v2.StepDraftReply
+	nil,                           // 33: millrace.v2.ExtentsReply.PlacesEntry
+	nil,                           // 34: millrace.v2.ExtentsReply.HeadersEntry
+	(*Entry)(nil),                 // 35: millrace.v2.Entry
+	(*Xattr)(nil),                 // 36: millrace.v2.Xattr
+	(*DiskReport)(nil),            // 37: millrace.v2.DiskReport
+	(*TreeOp)(nil),                // 38: millrace.v2.TreeOp
+	(*SegmentPlaces)(nil),         // 39: millrace.v2.SegmentPlaces
+	(*Rights)(nil),                // 40: millrace.v2.Rights
+	(*DraftRef)(nil),              // 41: millrace.v2.DraftRef
+	(*TreeExtent)(nil),            // 42: millrace.v2.TreeExtent
+	(*StoredObject)(nil),          // 43: millrace.v2.StoredObject
+	(*Savepoint)(nil),             // 44: millrace.v2.Savepoint
+	(*ByteRange)(nil),             // 45: millrace.v2.ByteRange
 }
 var file_tree_proto_depIdxs = []int32{
-	35, // 0: millrace.v1.TreeLookupReply.entry:type_name -> millrace.v1.Entry
-	35, // 1: millrace.v1.TreeReadDirReply.entries:type_name -> millrace.v1.Entry
-	36, // 2: millrace.v1.TreeXattrsReply.xattrs:type_name -> millrace.v1.Xattr
-	35, // 3: millrace.v1.TreeChangeReply.entry:type_name -> millrace.v1.Entry
-	6,  // 4: millrace.v1.TreeChangeReply.copy_up:type_name -> millrace.v1.CopyUp
-	28, // 5: millrace.v1.CopyUp.version:type_name -> millrace.v1.ExtentsRequest
-	13, // 6: millrace.v1.ListKeptReply.kept:type_name -> millrace.v1.KeptVersion
-	35, // 7: millrace.v1.KeptVersion.entry:type_name -> millrace.v1.Entry
-	37, // 8: millrace.v1.RenewRequest.disk:type_name -> millrace.v1.DiskReport
-	20, // 9: millrace.v1.RenewReply.truncations:type_name -> millrace.v1.PendingTruncation
-	38, // 10: millrace.v1.ChangeSegmentsRequest.op:type_name -> millrace.v1.TreeOp
-	39, // 11: millrace.v1.ChangeSegmentsReply.allocated:type_name -> millrace.v1.SegmentPlaces
-	38, // 12: millrace.v1.TreeCommitRequest.op:type_name -> millrace.v1.TreeOp
-	40, // 13: millrace.v1.TreeCommitRequest.rights:type_name -> millrace.v1.Rights
-	40, // 14: millrace.v1.ExtentsRequest.rights:type_name -> millrace.v1.Rights
-	41, // 15: millrace.v1.ExtentsRequest.draft:type_name -> millrace.v1.DraftRef
-	42, // 16: millrace.v1.ExtentsReply.extents:type_name -> millrace.v1.TreeExtent
-	33, // 17: millrace.v1.ExtentsReply.places:type_name -> millrace.v1.ExtentsReply.PlacesEntry
-	34, // 18: millrace.v1.ExtentsReply.headers:type_name -> millrace.v1.ExtentsReply.HeadersEntry
-	43, // 19: millrace.v1.ExtentsReply.object:type_name -> millrace.v1.StoredObject
-	38, // 20: millrace.v1.StepDraftRequest.op:type_name -> millrace.v1.TreeOp
-	44, // 21: millrace.v1.StepDraftReply.savepoint:type_name -> millrace.v1.Savepoint
-	45, // 22: millrace.v1.StepDraftReply.ranges:type_name -> millrace.v1.ByteRange
-	39, // 23: millrace.v1.ExtentsReply.PlacesEntry.value:type_name -> millrace.v1.SegmentPlaces
-	0,  // 24: millrace.v1.TreeService.Lookup:input_type -> millrace.v1.TreeLookupRequest
-	2,  // 25: millrace.v1.TreeService.ReadDir:input_type -> millrace.v1.TreeReadDirRequest
-	0,  // 26: millrace.v1.TreeService.InodeXattrs:input_type -> millrace.v1.TreeLookupRequest
-	38, // 27: millrace.v1.TreeService.Change:input_type -> millrace.v1.TreeOp
-	7,  // 28: millrace.v1.TreeService.FindNext:input_type -> millrace.v1.FindNextRequest
-	9,  // 29: millrace.v1.TreeService.Space:input_type -> millrace.v1.TreeSpaceRequest
-	11, // 30: millrace.v1.TreeService.ListKept:input_type -> millrace.v1.ListKeptRequest
-	14, // 31: millrace.v1.TreeService.DiscardKept:input_type -> millrace.v1.DiscardKeptRequest
-	16, // 32: millrace.v1.SessionService.Acquire:input_type -> millrace.v1.AcquireRequest
-	18, // 33: millrace.v1.SessionService.Renew:input_type -> millrace.v1.RenewRequest
-	23, // 34: millrace.v1.SessionService.Release:input_type -> millrace.v1.ReleaseRequest
-	21, // 35: millrace.v1.SessionService.RenewLeases:input_type -> millrace.v1.RenewLeasesRequest
-	25, // 36: millrace.v1.SegmentService.ChangeSegments:input_type -> millrace.v1.ChangeSegmentsRequest
-	27, // 37: millrace.v1.SegmentService.Commit:input_type -> millrace.v1.TreeCommitRequest
-	28, // 38: millrace.v1.SegmentService.Extents:input_type -> millrace.v1.ExtentsRequest
-	30, // 39: millrace.v1.SegmentService.StatFile:input_type -> millrace.v1.StatFileRequest
-	31, // 40: millrace.v1.SegmentService.StepDraft:input_type -> millrace.v1.StepDraftRequest
-	1,  // 41: millrace.v1.TreeService.Lookup:output_type -> millrace.v1.TreeLookupReply
-	3,  // 42: millrace.v1.TreeService.ReadDir:output_type -> millrace.v1.TreeReadDirReply
-	4,  // 43: millrace.v1.TreeService.InodeXattrs:output_type -> millrace.v1.TreeXattrsReply
-	5,  // 44: millrace.v1.TreeService.Change:output_type -> millrace.v1.TreeChangeReply
-	8,  // 45: millrace.v1.TreeService.FindNext:output_type -> millrace.v1.FindNextReply
-	10, // 46: millrace.v1.TreeService.Space:output_type -> millrace.v1.TreeSpaceReply
-	12, // 47: millrace.v1.TreeService.ListKept:output_type -> millrace.v1.ListKeptReply
-	15, // 48: millrace.v1.TreeService.DiscardKept:output_type -> millrace.v1.DiscardKeptReply
-	17, // 49: millrace.v1.SessionService.Acquire:output_type -> millrace.v1.AcquireReply
-	19, // 50: millrace.v1.SessionService.Renew:output_type -> millrace.v1.RenewReply
-	24, // 51: millrace.v1.SessionService.Release:output_type -> millrace.v1.ReleaseReply
-	22, // 52: millrace.v1.SessionService.RenewLeases:output_type -> millrace.v1.RenewLeasesReply
-	26, // 53: millrace.v1.SegmentService.ChangeSegments:output_type -> millrace.v1.ChangeSegmentsReply
-	5,  // 54: millrace.v1.SegmentService.Commit:output_type -> millrace.v1.TreeChangeReply
-	29, // 55: millrace.v1.SegmentService.Extents:output_type -> millrace.v1.ExtentsReply
-	1,  // 56: millrace.v1.SegmentService.StatFile:output_type -> millrace.v1.TreeLookupReply
-	32, // 57: millrace.v1.SegmentService.StepDraft:output_type -> millrace.v1.StepDraftReply
+	35, // 0: millrace.v2.TreeLookupReply.entry:type_name -> millrace.v2.Entry
+	35, // 1: millrace.v2.TreeReadDirReply.entries:type_name -> millrace.v2.Entry
+	36, // 2: millrace.v2.TreeXattrsReply.xattrs:type_name -> millrace.v2.Xattr
+	35, // 3: millrace.v2.TreeChangeReply.entry:type_name -> millrace.v2.Entry
+	6,  // 4: millrace.v2.TreeChangeReply.copy_up:type_name -> millrace.v2.CopyUp
+	28, // 5: millrace.v2.CopyUp.version:type_name -> millrace.v2.ExtentsRequest
+	13, // 6: millrace.v2.ListKeptReply.kept:type_name -> millrace.v2.KeptVersion
+	35, // 7: millrace.v2.KeptVersion.entry:type_name -> millrace.v2.Entry
+	37, // 8: millrace.v2.RenewRequest.disk:type_name -> millrace.v2.DiskReport
+	20, // 9: millrace.v2.RenewReply.truncations:type_name -> millrace.v2.PendingTruncation
+	38, // 10: millrace.v2.ChangeSegmentsRequest.op:type_name -> millrace.v2.TreeOp
+	39, // 11: millrace.v2.ChangeSegmentsReply.allocated:type_name -> millrace.v2.SegmentPlaces
+	38, // 12: millrace.v2.TreeCommitRequest.op:type_name -> millrace.v2.TreeOp
+	40, // 13: millrace.v2.TreeCommitRequest.rights:type_name -> millrace.v2.Rights
+	40, // 14: millrace.v2.ExtentsRequest.rights:type_name -> millrace.v2.Rights
+	41, // 15: millrace.v2.ExtentsRequest.draft:type_name -> millrace.v2.DraftRef
+	42, // 16: millrace.v2.ExtentsReply.extents:type_name -> millrace.v2.TreeExtent
+	33, // 17: millrace.v2.ExtentsReply.places:type_name -> millrace.v2.ExtentsReply.PlacesEntry
+	34, // 18: millrace.v2.ExtentsReply.headers:type_name -> millrace.v2.ExtentsReply.HeadersEntry
+	43, // 19: millrace.v2.ExtentsReply.object:type_name -> millrace.v2.StoredObject
+	38, // 20: millrace.v2.StepDraftRequest.op:type_name -> millrace.v2.TreeOp
+	44, // 21: millrace.v2.StepDraftReply.savepoint:type_name -> millrace.v2.Savepoint
+	45, // 22: millrace.v2.StepDraftReply.ranges:type_name -> millrace.v2.ByteRange
+	39, // 23: millrace.v2.ExtentsReply.PlacesEntry.value:type_name -> millrace.v2.SegmentPlaces
+	0,  // 24: millrace.v2.TreeService.Lookup:input_type -> millrace.v2.TreeLookupRequest
+	2,  // 25: millrace.v2.TreeService.ReadDir:input_type -> millrace.v2.TreeReadDirRequest
+	0,  // 26: millrace.v2.TreeService.InodeXattrs:input_type -> millrace.v2.TreeLookupRequest
+	38, // 27: millrace.v2.TreeService.Change:input_type -> millrace.v2.TreeOp
+	7,  // 28: millrace.v2.TreeService.FindNext:input_type -> millrace.v2.FindNextRequest
+	9,  // 29: millrace.v2.TreeService.Space:input_type -> millrace.v2.TreeSpaceRequest
+	11, // 30: millrace.v2.TreeService.ListKept:input_type -> millrace.v2.ListKeptRequest
+	14, // 31: millrace.v2.TreeService.DiscardKept:input_type -> millrace.v2.DiscardKeptRequest
+	16, // 32: millrace.v2.SessionService.Acquire:input_type -> millrace.v2.AcquireRequest
+	18, // 33: millrace.v2.SessionService.Renew:input_type -> millrace.v2.RenewRequest
+	23, // 34: millrace.v2.SessionService.Release:input_type -> millrace.v2.ReleaseRequest
+	21, // 35: millrace.v2.SessionService.RenewLeases:input_type -> millrace.v2.RenewLeasesRequest
+	25, // 36: millrace.v2.SegmentService.ChangeSegments:input_type -> millrace.v2.ChangeSegmentsRequest
+	27, // 37: millrace.v2.SegmentService.Commit:input_type -> millrace.v2.TreeCommitRequest
+	28, // 38: millrace.v2.SegmentService.Extents:input_type -> millrace.v2.ExtentsRequest
+	30, // 39: millrace.v2.SegmentService.StatFile:input_type -> millrace.v2.StatFileRequest
+	31, // 40: millrace.v2.SegmentService.StepDraft:input_type -> millrace.v2.StepDraftRequest
+	1,  // 41: millrace.v2.TreeService.Lookup:output_type -> millrace.v2.TreeLookupReply
+	3,  // 42: millrace.v2.TreeService.ReadDir:output_type -> millrace.v2.TreeReadDirReply
+	4,  // 43: millrace.v2.TreeService.InodeXattrs:output_type -> millrace.v2.TreeXattrsReply
+	5,  // 44: millrace.v2.TreeService.Change:output_type -> millrace.v2.TreeChangeReply
+	8,  // 45: millrace.v2.TreeService.FindNext:output_type -> millrace.v2.FindNextReply
+	10, // 46: millrace.v2.TreeService.Space:output_type -> millrace.v2.TreeSpaceReply
+	12, // 47: millrace.v2.TreeService.ListKept:output_type -> millrace.v2.ListKeptReply
+	15, // 48: millrace.v2.TreeService.DiscardKept:output_type -> millrace.v2.DiscardKeptReply
+	17, // 49: millrace.v2.SessionService.Acquire:output_type -> millrace.v2.AcquireReply
+	19, // 50: millrace.v2.SessionService.Renew:output_type -> millrace.v2.RenewReply
+	24, // 51: millrace.v2.SessionService.Release:output_type -> millrace.v2.ReleaseReply
+	22, // 52: millrace.v2.SessionService.RenewLeases:output_type -> millrace.v2.RenewLeasesReply
+	26, // 53: millrace.v2.SegmentService.ChangeSegments:output_type -> millrace.v2.ChangeSegmentsReply
+	5,  // 54: millrace.v2.SegmentService.Commit:output_type -> millrace.v2.TreeChangeReply
+	29, // 55: millrace.v2.SegmentService.Extents:output_type -> millrace.v2.ExtentsReply
+	1,  // 56: millrace.v2.SegmentService.StatFile:output_type -> millrace.v2.TreeLookupReply
+	32, // 57: millrace.v2.SegmentService.StepDraft:output_type -> millrace.v2.StepDraftReply
 	41, // [41:58] is the sub-list for method output_type
 	24, // [24:41] is the sub-list for method input_type
 	24, // [24:24] is the sub-list for extension type_name

@@ -19,14 +19,14 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	TreeService_Lookup_FullMethodName      = "/millrace.v1.TreeService/Lookup"
-	TreeService_ReadDir_FullMethodName     = "/millrace.v1.TreeService/ReadDir"
-	TreeService_InodeXattrs_FullMethodName = "/millrace.v1.TreeService/InodeXattrs"
-	TreeService_Change_FullMethodName      = "/millrace.v1.TreeService/Change"
-	TreeService_FindNext_FullMethodName    = "/millrace.v1.TreeService/FindNext"
-	TreeService_Space_FullMethodName       = "/millrace.v1.TreeService/Space"
-	TreeService_ListKept_FullMethodName    = "/millrace.v1.TreeService/ListKept"
-	TreeService_DiscardKept_FullMethodName = "/millrace.v1.TreeService/DiscardKept"
+	TreeService_Lookup_FullMethodName      = "/millrace.v2.TreeService/Lookup"
+	TreeService_ReadDir_FullMethodName     = "/millrace.v2.TreeService/ReadDir"
+	TreeService_InodeXattrs_FullMethodName = "/millrace.v2.TreeService/InodeXattrs"
+	TreeService_Change_FullMethodName      = "/millrace.v2.TreeService/Change"
+	TreeService_FindNext_FullMethodName    = "/millrace.v2.TreeService/FindNext"
+	TreeService_Space_FullMethodName       = "/millrace.v2.TreeService/Space"
+	TreeService_ListKept_FullMethodName    = "/millrace.v2.TreeService/ListKept"
+	TreeService_DiscardKept_FullMethodName = "/millrace.v2.TreeService/DiscardKept"
 )
 
 // TreeServiceClient is the client API for TreeService service.
@@ -368,7 +368,7 @@ func _TreeService_DiscardKept_Handler(srv interface{}, ctx context.Context, dec 
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
 var TreeService_ServiceDesc = grpc.ServiceDesc{
-	ServiceName: "millrace.v1.TreeService",
+	ServiceName: "millrace.v2.TreeService",
 	HandlerType: (*TreeServiceServer)(nil),
 	Methods: []grpc.MethodDesc{
 		{
@@ -409,10 +409,10 @@ var TreeService_ServiceDesc = grpc.ServiceDesc{
 }
 
 const (
-	SessionService_Acquire_FullMethodName     = "/millrace.v1.SessionService/Acquire"
-	SessionService_Renew_FullMethodName       = "/millrace.v1.SessionService/Renew"
-	SessionService_Release_FullMethodName     = "/millrace.v1.SessionService/Release"
-	SessionService_RenewLeases_FullMethodName = "/millrace.v1.SessionService/RenewLeases"
+	SessionService_Acquire_FullMethodName     = "/millrace.v2.SessionService/Acquire"
+	SessionService_Renew_FullMethodName       = "/millrace.v2.SessionService/Renew"
+	SessionService_Release_FullMethodName     = "/millrace.v2.SessionService/Release"
+	SessionService_RenewLeases_FullMethodName = "/millrace.v2.SessionService/RenewLeases"
 )
 
 // SessionServiceClient is the client API for SessionService service.
@@ -424,8 +424,8 @@ type SessionServiceClient interface {
 	Acquire(ctx context.Context, in *AcquireRequest, opts ...grpc.CallOption) (*AcquireReply, error)
 	Renew(ctx context.Context, in *RenewRequest, opts ...grpc.CallOption) (*RenewReply, error)
 	Release(ctx context.Context, in *ReleaseRequest, opts ...grpc.CallOption) (*ReleaseReply, error)
-	// RenewLeases renews all read leases of a mount, and waits a moment for recalls. It needs the feature
-	// directory-leases. After a failure the caller drops all its leases, and joins again.
+	// RenewLeases renews all read leases of a mount, and waits a moment for recalls.
+	// After a failure the caller drops all its leases, and joins again.
 	RenewLeases(ctx context.Context, in *RenewLeasesRequest, opts ...grpc.CallOption) (*RenewLeasesReply, error)
 }
 
@@ -486,8 +486,8 @@ type SessionServiceServer interface {
 	Acquire(context.Context, *AcquireRequest) (*AcquireReply, error)
 	Renew(context.Context, *RenewRequest) (*RenewReply, error)
 	Release(context.Context, *ReleaseRequest) (*ReleaseReply, error)
-	// RenewLeases renews all read leases of a mount, and waits a moment for recalls. It needs the feature
-	// directory-leases. After a failure the caller drops all its leases, and joins again.
+	// RenewLeases renews all read leases of a mount, and waits a moment for recalls.
+	// After a failure the caller drops all its leases, and joins again.
 	RenewLeases(context.Context, *RenewLeasesRequest) (*RenewLeasesReply, error)
 	mustEmbedUnimplementedSessionServiceServer()
 }
@@ -608,7 +608,7 @@ func _SessionService_RenewLeases_Handler(srv interface{}, ctx context.Context, d
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
 var SessionService_ServiceDesc = grpc.ServiceDesc{
-	ServiceName: "millrace.v1.SessionService",
+	ServiceName: "millrace.v2.SessionService",
 	HandlerType: (*SessionServiceServer)(nil),
 	Methods: []grpc.MethodDesc{
 		{
@@ -633,11 +633,11 @@ var SessionService_ServiceDesc = grpc.ServiceDesc{
 }
 
 const (
-	SegmentService_ChangeSegments_FullMethodName = "/millrace.v1.SegmentService/ChangeSegments"
-	SegmentService_Commit_FullMethodName         = "/millrace.v1.SegmentService/Commit"
-	SegmentService_Extents_FullMethodName        = "/millrace.v1.SegmentService/Extents"
-	SegmentService_StatFile_FullMethodName       = "/millrace.v1.SegmentService/StatFile"
-	SegmentService_StepDraft_FullMethodName      = "/millrace.v1.SegmentService/StepDraft"
+	SegmentService_ChangeSegments_FullMethodName = "/millrace.v2.SegmentService/ChangeSegments"
+	SegmentService_Commit_FullMethodName         = "/millrace.v2.SegmentService/Commit"
+	SegmentService_Extents_FullMethodName        = "/millrace.v2.SegmentService/Extents"
+	SegmentService_StatFile_FullMethodName       = "/millrace.v2.SegmentService/StatFile"
+	SegmentService_StepDraft_FullMethodName      = "/millrace.v2.SegmentService/StepDraft"
 )
 
 // SegmentServiceClient is the client API for SegmentService service.
@@ -872,7 +872,7 @@ func _SegmentService_StepDraft_Handler(srv interface{}, ctx context.Context, dec
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
 var SegmentService_ServiceDesc = grpc.ServiceDesc{
-	ServiceName: "millrace.v1.SegmentService",
+	ServiceName: "millrace.v2.SegmentService",
 	HandlerType: (*SegmentServiceServer)(nil),
 	Methods: []grpc.MethodDesc{
 		{

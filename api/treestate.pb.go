@@ -960,8 +960,7 @@ type TreeMake struct {
 	ByTarget    bool                   `protobuf:"varint,9,opt,name=by_target,json=byTarget,proto3" json:"by_target,omitempty"` // likewise
 	Origin      []byte                 `protobuf:"bytes,10,opt,name=origin,proto3" json:"origin,omitempty"`                     // of a link; see internal/attr. The leader replaces it by those two
 	Provisional bool                   `protobuf:"varint,11,opt,name=provisional,proto3" json:"provisional,omitempty"`          // see TreeInode
-	// A regular file as of O_TMPFILE: its name serves for rights alone. It needs the feature allocation, and has no
-	// type, so that earlier masters refuse it.
+	// A regular file as of O_TMPFILE: its name serves for rights alone. It has no type.
 	Unnamed bool `protobuf:"varint,12,opt,name=unnamed,proto3" json:"unnamed,omitempty"`
 	// Under write-back:
 	Open          bool `protobuf:"varint,7,opt,name=open,proto3" json:"open,omitempty"`   // a writer has the new file open; see TreeCommit.open
@@ -1394,19 +1393,18 @@ type TreeCommit struct {
 	Draft       uint64                 `protobuf:"fixed64,11,opt,name=draft,proto3" json:"draft,omitempty"`                                                                             // a hash of the draft's ID
 	Repeated    bool                   `protobuf:"varint,12,opt,name=repeated,proto3" json:"repeated,omitempty"`                                                                        // an earlier run of the worker may have committed the draft
 	Synced      []*TreeSynced          `protobuf:"bytes,13,rep,name=synced,proto3" json:"synced,omitempty"`                                                                             // of its segments
-	Upload      *ClientUpload          `protobuf:"bytes,17,opt,name=upload,proto3" json:"upload,omitempty"`                                                                             // of a native file that is replaced; needs the feature upload-etags
+	Upload      *ClientUpload          `protobuf:"bytes,17,opt,name=upload,proto3" json:"upload,omitempty"`                                                                             // of a native file that is replaced
 	Edit        bool                   `protobuf:"varint,18,opt,name=edit,proto3" json:"edit,omitempty"`                                                                                // its writer has not made all of base_tag, or has changed what it had synced
 	Hole        *ByteRange             `protobuf:"bytes,24,opt,name=hole,proto3" json:"hole,omitempty"`                                                                                 // is punched after the cut. Only a TreeRange makes such a commit
 	// The commit is made once. An extent of segment 0 stands for the bytes that the savepoint has at the offset skip.
 	Ref *DraftRef `protobuf:"bytes,25,opt,name=ref,proto3" json:"ref,omitempty"`
-	// An extent of block.InlineSegment stands for those of these bytes at the offset skip. It needs the feature inline-bytes.
-	Inline *InlineBytes `protobuf:"bytes,26,opt,name=inline,proto3" json:"inline,omitempty"`
-	// These need the feature pending-truncations.
-	Unclosed   bool        `protobuf:"varint,19,opt,name=unclosed,proto3" json:"unclosed,omitempty"`              // as in TreeInode
-	Log        bool        `protobuf:"varint,23,opt,name=log,proto3" json:"log,omitempty"`                        // likewise
-	Truncation *Truncation `protobuf:"bytes,20,opt,name=truncation,proto3" json:"truncation,omitempty"`           // that came before these changes
-	KeepOld    bool        `protobuf:"varint,21,opt,name=keep_old,json=keepOld,proto3" json:"keep_old,omitempty"` // if that takes effect now, the old version becomes a TreeKept
-	Aside      bool        `protobuf:"varint,22,opt,name=aside,proto3" json:"aside,omitempty"`                    // the file stays as it is, and what was written after that truncation becomes a TreeKept
+	// An extent of block.InlineSegment stands for those of these bytes at the offset skip.
+	Inline     *InlineBytes `protobuf:"bytes,26,opt,name=inline,proto3" json:"inline,omitempty"`
+	Unclosed   bool         `protobuf:"varint,19,opt,name=unclosed,proto3" json:"unclosed,omitempty"`              // as in TreeInode
+	Log        bool         `protobuf:"varint,23,opt,name=log,proto3" json:"log,omitempty"`                        // likewise
+	Truncation *Truncation  `protobuf:"bytes,20,opt,name=truncation,proto3" json:"truncation,omitempty"`           // that came before these changes
+	KeepOld    bool         `protobuf:"varint,21,opt,name=keep_old,json=keepOld,proto3" json:"keep_old,omitempty"` // if that takes effect now, the old version becomes a TreeKept
+	Aside      bool         `protobuf:"varint,22,opt,name=aside,proto3" json:"aside,omitempty"`                    // the file stays as it is, and what was written after that truncation becomes a TreeKept
 	// Under write-back:
 	Open bool `protobuf:"varint,14,opt,name=open,proto3" json:"open,omitempty"` // no close or fsync asked for it, so it is uploaded late and holds back nothing
 	// The extents have all bytes of the version base_tag, which so far were in an object alone. It
@@ -1686,7 +1684,7 @@ func (x *InlineBytes) GetChecksum() uint32 {
 // TreeWriterStep is what the writer of an open file tells beside its commits. It changes no byte and no time.
 type TreeWriterStep struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Kind          TreeWriterStep_Kind    `protobuf:"varint,1,opt,name=kind,proto3,enum=millrace.v1.TreeWriterStep_Kind" json:"kind,omitempty"`
+	Kind          TreeWriterStep_Kind    `protobuf:"varint,1,opt,name=kind,proto3,enum=millrace.v2.TreeWriterStep_Kind" json:"kind,omitempty"`
 	Inode         uint64                 `protobuf:"varint,2,opt,name=inode,proto3" json:"inode,omitempty"`
 	Truncation    uint64                 `protobuf:"varint,3,opt,name=truncation,proto3" json:"truncation,omitempty"` // its ID
 	unknownFields protoimpl.UnknownFields
@@ -1744,10 +1742,10 @@ func (x *TreeWriterStep) GetTruncation() uint64 {
 	return 0
 }
 
-// TreeRange changes a range of a regular file, and needs no worker for that. It needs the feature allocation.
+// TreeRange changes a range of a regular file, and needs no worker for that.
 type TreeRange struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
-	Kind      TreeRange_Kind         `protobuf:"varint,1,opt,name=kind,proto3,enum=millrace.v1.TreeRange_Kind" json:"kind,omitempty"`
+	Kind      TreeRange_Kind         `protobuf:"varint,1,opt,name=kind,proto3,enum=millrace.v2.TreeRange_Kind" json:"kind,omitempty"`
 	Inode     uint64                 `protobuf:"varint,2,opt,name=inode,proto3" json:"inode,omitempty"`
 	Range     *ByteRange             `protobuf:"bytes,3,opt,name=range,proto3" json:"range,omitempty"`
 	Source    uint64                 `protobuf:"varint,4,opt,name=source,proto3" json:"source,omitempty"` // an inode
@@ -3153,26 +3151,25 @@ type TreeInode struct {
 	Device     uint32 `protobuf:"varint,17,opt,name=device,proto3" json:"device,omitempty"`
 	Target     []byte `protobuf:"bytes,18,opt,name=target,proto3" json:"target,omitempty"`
 	Opaque     bool   `protobuf:"varint,19,opt,name=opaque,proto3" json:"opaque,omitempty"`                          // masters do not follow this link: it may lead out of its maker's grants
-	ByTarget   bool   `protobuf:"varint,33,opt,name=by_target,json=byTarget,proto3" json:"by_target,omitempty"`      // they follow this opaque link if its target is granted too; needs the feature link-origins
-	Acl        []byte `protobuf:"bytes,34,opt,name=acl,proto3" json:"acl,omitempty"`                                 // as in Attr; needs the feature acls
+	ByTarget   bool   `protobuf:"varint,33,opt,name=by_target,json=byTarget,proto3" json:"by_target,omitempty"`      // they follow this opaque link if its target is granted too
+	Acl        []byte `protobuf:"bytes,34,opt,name=acl,proto3" json:"acl,omitempty"`                                 // as in Attr
 	DefaultAcl []byte `protobuf:"bytes,35,opt,name=default_acl,json=defaultAcl,proto3" json:"default_acl,omitempty"` // likewise
 	// The file waits for its first commit. Until then it is not uploaded, and the leader removes it if
-	// nobody has it open. Needs the feature provisional-files.
+	// nobody has it open.
 	Provisional bool   `protobuf:"varint,36,opt,name=provisional,proto3" json:"provisional,omitempty"`
 	Etag        string `protobuf:"bytes,37,opt,name=etag,proto3" json:"etag,omitempty"` // from the ClientUpload of its last commit
 	XattrBytes  uint32 `protobuf:"varint,20,opt,name=xattr_bytes,json=xattrBytes,proto3" json:"xattr_bytes,omitempty"`
 	Subdirs     uint32 `protobuf:"varint,21,opt,name=subdirs,proto3" json:"subdirs,omitempty"` // of a directory
 	// It has ever had an exclusive lock of flock(2), and of fcntl(2).
-	Flocked     bool          `protobuf:"varint,22,opt,name=flocked,proto3" json:"flocked,omitempty"`
-	RangeLocked bool          `protobuf:"varint,23,opt,name=range_locked,json=rangeLocked,proto3" json:"range_locked,omitempty"`
-	Edited      bool          `protobuf:"varint,38,opt,name=edited,proto3" json:"edited,omitempty"`          // it was changed after it had been written once, and was not emptied since
-	Unclosed    bool          `protobuf:"varint,39,opt,name=unclosed,proto3" json:"unclosed,omitempty"`      // it is not edited, and its writer still has it open
-	Log         bool          `protobuf:"varint,41,opt,name=log,proto3" json:"log,omitempty"`                // it is unclosed, grows as a log does, and has replaced a large version
-	Truncations []*Truncation `protobuf:"bytes,40,rep,name=truncations,proto3" json:"truncations,omitempty"` // that are pending, the oldest first
-	// These need the feature allocation.
-	Reservations []*ByteRange `protobuf:"bytes,42,rep,name=reservations,proto3" json:"reservations,omitempty"` // in order; they do not touch
-	Reserved     int64        `protobuf:"varint,43,opt,name=reserved,proto3" json:"reserved,omitempty"`        // the bytes of those that lie in no extent
-	Unnamed      uint64       `protobuf:"varint,44,opt,name=unnamed,proto3" json:"unnamed,omitempty"`          // its removal, if it has never had a name and so may get one
+	Flocked      bool          `protobuf:"varint,22,opt,name=flocked,proto3" json:"flocked,omitempty"`
+	RangeLocked  bool          `protobuf:"varint,23,opt,name=range_locked,json=rangeLocked,proto3" json:"range_locked,omitempty"`
+	Edited       bool          `protobuf:"varint,38,opt,name=edited,proto3" json:"edited,omitempty"`            // it was changed after it had been written once, and was not emptied since
+	Unclosed     bool          `protobuf:"varint,39,opt,name=unclosed,proto3" json:"unclosed,omitempty"`        // it is not edited, and its writer still has it open
+	Log          bool          `protobuf:"varint,41,opt,name=log,proto3" json:"log,omitempty"`                  // it is unclosed, grows as a log does, and has replaced a large version
+	Truncations  []*Truncation `protobuf:"bytes,40,rep,name=truncations,proto3" json:"truncations,omitempty"`   // that are pending, the oldest first
+	Reservations []*ByteRange  `protobuf:"bytes,42,rep,name=reservations,proto3" json:"reservations,omitempty"` // in order; they do not touch
+	Reserved     int64         `protobuf:"varint,43,opt,name=reserved,proto3" json:"reserved,omitempty"`        // the bytes of those that lie in no extent
+	Unnamed      uint64        `protobuf:"varint,44,opt,name=unnamed,proto3" json:"unnamed,omitempty"`          // its removal, if it has never had a name and so may get one
 	// Under write-back:
 	Unset     uint32 `protobuf:"varint,24,opt,name=unset,proto3" json:"unset,omitempty"`                         // as in Inode
 	Plain     bool   `protobuf:"varint,25,opt,name=plain,proto3" json:"plain,omitempty"`                         // it has no attribute that must outlast its upload
@@ -4646,7 +4643,7 @@ func (x *TreeKeySteps) GetNextRound() bool {
 // TreeKeyStep changes the record of one key.
 type TreeKeyStep struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Kind          TreeKeyStep_Kind       `protobuf:"varint,1,opt,name=kind,proto3,enum=millrace.v1.TreeKeyStep_Kind" json:"kind,omitempty"`
+	Kind          TreeKeyStep_Kind       `protobuf:"varint,1,opt,name=kind,proto3,enum=millrace.v2.TreeKeyStep_Kind" json:"kind,omitempty"`
 	Key           []byte                 `protobuf:"bytes,2,opt,name=key,proto3" json:"key,omitempty"`
 	Attempt       uint64                 `protobuf:"varint,3,opt,name=attempt,proto3" json:"attempt,omitempty"`
 	Last          uint64                 `protobuf:"varint,4,opt,name=last,proto3" json:"last,omitempty"` // TreeKey.last, as the attempt has read it. For KIND_CHECKED: the counter before the check
@@ -5072,7 +5069,7 @@ type TreeSnapshot struct {
 	Target        []byte                 `protobuf:"bytes,4,opt,name=target,proto3" json:"target,omitempty"` // below the mount, as it was asked for
 	At            *TreeName              `protobuf:"bytes,5,opt,name=at,proto3" json:"at,omitempty"`         // the same by its directory
 	Clone         bool                   `protobuf:"varint,6,opt,name=clone,proto3" json:"clone,omitempty"`
-	Method        SnapshotMethod         `protobuf:"varint,7,opt,name=method,proto3,enum=millrace.v1.SnapshotMethod" json:"method,omitempty"`
+	Method        SnapshotMethod         `protobuf:"varint,7,opt,name=method,proto3,enum=millrace.v2.SnapshotMethod" json:"method,omitempty"`
 	Schedule      uint64                 `protobuf:"varint,8,opt,name=schedule,proto3" json:"schedule,omitempty"`
 	Confined      bool                   `protobuf:"varint,9,opt,name=confined,proto3" json:"confined,omitempty"`             // its maker may not write the whole volume, so links that lead upwards are opaque
 	TimeNs        int64                  `protobuf:"fixed64,10,opt,name=time_ns,json=timeNs,proto3" json:"time_ns,omitempty"` // when its last attempt began
@@ -5351,7 +5348,7 @@ type TreeSchedule struct {
 	Volume        uint64                 `protobuf:"varint,1,opt,name=volume,proto3" json:"volume,omitempty"`
 	Source        []byte                 `protobuf:"bytes,2,opt,name=source,proto3" json:"source,omitempty"`                                  // in the namespace
 	Dir           []byte                 `protobuf:"bytes,3,opt,name=dir,proto3" json:"dir,omitempty"`                                        // below the mount
-	Method        SnapshotMethod         `protobuf:"varint,4,opt,name=method,proto3,enum=millrace.v1.SnapshotMethod" json:"method,omitempty"` // as it was asked for
+	Method        SnapshotMethod         `protobuf:"varint,4,opt,name=method,proto3,enum=millrace.v2.SnapshotMethod" json:"method,omitempty"` // as it was asked for
 	Every         string                 `protobuf:"bytes,5,opt,name=every,proto3" json:"every,omitempty"`                                    // a cron expression
 	Keep          uint32                 `protobuf:"varint,6,opt,name=keep,proto3" json:"keep,omitempty"`                                     // 0: all
 	Owner         string                 `protobuf:"bytes,7,opt,name=owner,proto3" json:"owner,omitempty"`
@@ -6040,7 +6037,7 @@ func (x *Savepoint) GetCut() int64 {
 // TreeDraftStep changes a TreeDraft. Each may be repeated.
 type TreeDraftStep struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Kind          TreeDraftStep_Kind     `protobuf:"varint,1,opt,name=kind,proto3,enum=millrace.v1.TreeDraftStep_Kind" json:"kind,omitempty"`
+	Kind          TreeDraftStep_Kind     `protobuf:"varint,1,opt,name=kind,proto3,enum=millrace.v2.TreeDraftStep_Kind" json:"kind,omitempty"`
 	Ref           *DraftRef              `protobuf:"bytes,2,opt,name=ref,proto3" json:"ref,omitempty"`
 	Savepoint     *Savepoint             `protobuf:"bytes,3,opt,name=savepoint,proto3" json:"savepoint,omitempty"`
 	Holes         []*ByteRange           `protobuf:"bytes,4,rep,name=holes,proto3" json:"holes,omitempty"`
@@ -6126,49 +6123,49 @@ var File_treestate_proto protoreflect.FileDescriptor
 
 const file_treestate_proto_rawDesc = "" +
 	"\n" +
-	"\x0ftreestate.proto\x12\vmillrace.v1\x1a\fcommon.proto\"\xd7\v\n" +
+	"\x0ftreestate.proto\x12\vmillrace.v2\x1a\fcommon.proto\"\xd7\v\n" +
 	"\x06TreeOp\x12\x16\n" +
 	"\x06volume\x18\x01 \x01(\x04R\x06volume\x12(\n" +
-	"\x05stamp\x18\x02 \x01(\v2\x12.millrace.v1.StampR\x05stamp\x12\x14\n" +
+	"\x05stamp\x18\x02 \x01(\v2\x12.millrace.v2.StampR\x05stamp\x12\x14\n" +
 	"\x05fence\x18\a \x01(\x04R\x05fence\x12\x17\n" +
 	"\atime_ns\x18\x03 \x01(\x03R\x06timeNs\x12\x1f\n" +
 	"\vquota_bytes\x18\x04 \x01(\x03R\n" +
 	"quotaBytes\x12!\n" +
 	"\fquota_inodes\x18\x05 \x01(\x03R\vquotaInodes\x12\x18\n" +
 	"\arequest\x18\x06 \x01(\fR\arequest\x12,\n" +
-	"\x05below\x18\b \x01(\v2\x16.millrace.v1.TreeBelowR\x05below\x12\x16\n" +
+	"\x05below\x18\b \x01(\v2\x16.millrace.v2.TreeBelowR\x05below\x12\x16\n" +
 	"\x06writer\x18\x1c \x01(\x06R\x06writer\x12\x1e\n" +
 	"\n" +
 	"subscriber\x18\t \x01(\tR\n" +
 	"subscriber\x12\x16\n" +
 	"\x06holder\x18! \x01(\x06R\x06holder\x12+\n" +
 	"\x04make\x18\n" +
-	" \x01(\v2\x15.millrace.v1.TreeMakeH\x00R\x04make\x12+\n" +
-	"\x04link\x18\v \x01(\v2\x15.millrace.v1.TreeLinkH\x00R\x04link\x121\n" +
-	"\x06unlink\x18\f \x01(\v2\x17.millrace.v1.TreeUnlinkH\x00R\x06unlink\x121\n" +
-	"\x06rename\x18\r \x01(\v2\x17.millrace.v1.TreeRenameH\x00R\x06rename\x125\n" +
-	"\bset_attr\x18\x0e \x01(\v2\x18.millrace.v1.TreeSetAttrH\x00R\asetAttr\x121\n" +
-	"\x06commit\x18\x0f \x01(\v2\x17.millrace.v1.TreeCommitH\x00R\x06commit\x12=\n" +
-	"\fopen_session\x18\x10 \x01(\v2\x18.millrace.v1.TreeSessionH\x00R\vopenSession\x12!\n" +
+	" \x01(\v2\x15.millrace.v2.TreeMakeH\x00R\x04make\x12+\n" +
+	"\x04link\x18\v \x01(\v2\x15.millrace.v2.TreeLinkH\x00R\x04link\x121\n" +
+	"\x06unlink\x18\f \x01(\v2\x17.millrace.v2.TreeUnlinkH\x00R\x06unlink\x121\n" +
+	"\x06rename\x18\r \x01(\v2\x17.millrace.v2.TreeRenameH\x00R\x06rename\x125\n" +
+	"\bset_attr\x18\x0e \x01(\v2\x18.millrace.v2.TreeSetAttrH\x00R\asetAttr\x121\n" +
+	"\x06commit\x18\x0f \x01(\v2\x17.millrace.v2.TreeCommitH\x00R\x06commit\x12=\n" +
+	"\fopen_session\x18\x10 \x01(\v2\x18.millrace.v2.TreeSessionH\x00R\vopenSession\x12!\n" +
 	"\vend_session\x18\x11 \x01(\x04H\x00R\n" +
 	"endSession\x12'\n" +
 	"\x0eexpire_session\x18  \x01(\x04H\x00R\rexpireSession\x127\n" +
-	"\bsegments\x18\x12 \x01(\v2\x19.millrace.v1.TreeSegmentsH\x00R\bsegments\x12.\n" +
-	"\x05purge\x18\x13 \x01(\v2\x16.millrace.v1.TreePurgeH\x00R\x05purge\x127\n" +
-	"\breplicas\x18\x14 \x01(\v2\x19.millrace.v1.TreeReplicasH\x00R\breplicas\x121\n" +
-	"\x06backup\x18\x15 \x01(\v2\x17.millrace.v1.TreeBackupH\x00R\x06backup\x12+\n" +
-	"\x04bury\x18\x16 \x01(\v2\x15.millrace.v1.TreeBuryH\x00R\x04bury\x12+\n" +
-	"\x04lock\x18\x17 \x01(\v2\x15.millrace.v1.TreeLockH\x00R\x04lock\x12;\n" +
+	"\bsegments\x18\x12 \x01(\v2\x19.millrace.v2.TreeSegmentsH\x00R\bsegments\x12.\n" +
+	"\x05purge\x18\x13 \x01(\v2\x16.millrace.v2.TreePurgeH\x00R\x05purge\x127\n" +
+	"\breplicas\x18\x14 \x01(\v2\x19.millrace.v2.TreeReplicasH\x00R\breplicas\x121\n" +
+	"\x06backup\x18\x15 \x01(\v2\x17.millrace.v2.TreeBackupH\x00R\x06backup\x12+\n" +
+	"\x04bury\x18\x16 \x01(\v2\x15.millrace.v2.TreeBuryH\x00R\x04bury\x12+\n" +
+	"\x04lock\x18\x17 \x01(\v2\x15.millrace.v2.TreeLockH\x00R\x04lock\x12;\n" +
 	"\n" +
-	"move_locks\x18\x18 \x01(\v2\x1a.millrace.v1.TreeMoveLocksH\x00R\tmoveLocks\x128\n" +
-	"\tkey_steps\x18\x19 \x01(\v2\x19.millrace.v1.TreeKeyStepsH\x00R\bkeySteps\x12;\n" +
-	"\bsnapshot\x18\x1a \x01(\v2\x1d.millrace.v1.TreeSnapshotStepH\x00R\bsnapshot\x121\n" +
-	"\x06encode\x18\x1b \x01(\v2\x17.millrace.v1.TreeEncodeH\x00R\x06encode\x12>\n" +
-	"\vwriter_step\x18\x1d \x01(\v2\x1b.millrace.v1.TreeWriterStepH\x00R\n" +
+	"move_locks\x18\x18 \x01(\v2\x1a.millrace.v2.TreeMoveLocksH\x00R\tmoveLocks\x128\n" +
+	"\tkey_steps\x18\x19 \x01(\v2\x19.millrace.v2.TreeKeyStepsH\x00R\bkeySteps\x12;\n" +
+	"\bsnapshot\x18\x1a \x01(\v2\x1d.millrace.v2.TreeSnapshotStepH\x00R\bsnapshot\x121\n" +
+	"\x06encode\x18\x1b \x01(\v2\x17.millrace.v2.TreeEncodeH\x00R\x06encode\x12>\n" +
+	"\vwriter_step\x18\x1d \x01(\v2\x1b.millrace.v2.TreeWriterStepH\x00R\n" +
 	"writerStep\x12.\n" +
-	"\x05range\x18\x1e \x01(\v2\x16.millrace.v1.TreeRangeH\x00R\x05range\x12;\n" +
+	"\x05range\x18\x1e \x01(\v2\x16.millrace.v2.TreeRangeH\x00R\x05range\x12;\n" +
 	"\n" +
-	"draft_step\x18\x1f \x01(\v2\x1a.millrace.v1.TreeDraftStepH\x00R\tdraftStepB\b\n" +
+	"draft_step\x18\x1f \x01(\v2\x1a.millrace.v2.TreeDraftStepH\x00R\tdraftStepB\b\n" +
 	"\x06change\"O\n" +
 	"\x05Stamp\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x16\n" +
@@ -6180,9 +6177,9 @@ const file_treestate_proto_rawDesc = "" +
 	"\x04path\x18\x03 \x01(\fH\x00R\x04path\x88\x01\x01B\a\n" +
 	"\x05_path\"\xd5\x02\n" +
 	"\bTreeMake\x12%\n" +
-	"\x02at\x18\x01 \x01(\v2\x15.millrace.v1.TreeNameR\x02at\x12\x12\n" +
+	"\x02at\x18\x01 \x01(\v2\x15.millrace.v2.TreeNameR\x02at\x12\x12\n" +
 	"\x04type\x18\x02 \x01(\rR\x04type\x12+\n" +
-	"\x04attr\x18\x03 \x01(\v2\x17.millrace.v1.AttrChangeR\x04attr\x12\x16\n" +
+	"\x04attr\x18\x03 \x01(\v2\x17.millrace.v2.AttrChangeR\x04attr\x12\x16\n" +
 	"\x06device\x18\x04 \x01(\rR\x06device\x12\x16\n" +
 	"\x06target\x18\x05 \x01(\fR\x06target\x12\x16\n" +
 	"\x06opaque\x18\x06 \x01(\bR\x06opaque\x12\x1b\n" +
@@ -6195,16 +6192,16 @@ const file_treestate_proto_rawDesc = "" +
 	"\x05plain\x18\b \x01(\bR\x05plain\"G\n" +
 	"\bTreeLink\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12%\n" +
-	"\x02at\x18\x02 \x01(\v2\x15.millrace.v1.TreeNameR\x02at\"\\\n" +
+	"\x02at\x18\x02 \x01(\v2\x15.millrace.v2.TreeNameR\x02at\"\\\n" +
 	"\n" +
 	"TreeUnlink\x12%\n" +
-	"\x02at\x18\x01 \x01(\v2\x15.millrace.v1.TreeNameR\x02at\x12\x10\n" +
+	"\x02at\x18\x01 \x01(\v2\x15.millrace.v2.TreeNameR\x02at\x12\x10\n" +
 	"\x03dir\x18\x02 \x01(\bR\x03dir\x12\x15\n" +
 	"\x06if_tag\x18\x03 \x01(\fR\x05ifTag\"\xcf\x01\n" +
 	"\n" +
 	"TreeRename\x12)\n" +
-	"\x04from\x18\x01 \x01(\v2\x15.millrace.v1.TreeNameR\x04from\x12%\n" +
-	"\x02to\x18\x02 \x01(\v2\x15.millrace.v1.TreeNameR\x02to\x12\x1d\n" +
+	"\x04from\x18\x01 \x01(\v2\x15.millrace.v2.TreeNameR\x04from\x12%\n" +
+	"\x02to\x18\x02 \x01(\v2\x15.millrace.v2.TreeNameR\x02to\x12\x1d\n" +
 	"\n" +
 	"no_replace\x18\x03 \x01(\bR\tnoReplace\x12\x1a\n" +
 	"\bexchange\x18\x04 \x01(\bR\bexchange\x12\x15\n" +
@@ -6213,44 +6210,44 @@ const file_treestate_proto_rawDesc = "" +
 	"made_below\x18\x06 \x01(\bR\tmadeBelow\"\xf4\x01\n" +
 	"\vTreeSetAttr\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12+\n" +
-	"\x04attr\x18\x02 \x01(\v2\x17.millrace.v1.AttrChangeR\x04attr\x12\x15\n" +
+	"\x04attr\x18\x02 \x01(\v2\x17.millrace.v2.AttrChangeR\x04attr\x12\x15\n" +
 	"\x06if_tag\x18\x03 \x01(\fR\x05ifTag\x12%\n" +
 	"\x0exattrs_missing\x18\x04 \x01(\bR\rxattrsMissing\x12%\n" +
 	"\x0exattrs_present\x18\x05 \x01(\bR\rxattrsPresent\x12%\n" +
-	"\x02at\x18\x06 \x01(\v2\x15.millrace.v1.TreeNameR\x02at\x12\x16\n" +
+	"\x02at\x18\x06 \x01(\v2\x15.millrace.v2.TreeNameR\x02at\x12\x16\n" +
 	"\x06closed\x18\a \x01(\bR\x06closed\"\xf4\a\n" +
 	"\n" +
 	"TreeCommit\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12%\n" +
-	"\x02at\x18\x02 \x01(\v2\x15.millrace.v1.TreeNameR\x02at\x12\x15\n" +
+	"\x02at\x18\x02 \x01(\v2\x15.millrace.v2.TreeNameR\x02at\x12\x15\n" +
 	"\x03cut\x18\x03 \x01(\x03H\x00R\x03cut\x88\x01\x01\x121\n" +
-	"\aextents\x18\x04 \x03(\v2\x17.millrace.v1.TreeExtentR\aextents\x12\x12\n" +
+	"\aextents\x18\x04 \x03(\v2\x17.millrace.v2.TreeExtentR\aextents\x12\x12\n" +
 	"\x04size\x18\x05 \x01(\x03R\x04size\x12$\n" +
 	"\vappend_from\x18\x06 \x01(\x03H\x01R\n" +
 	"appendFrom\x88\x01\x01\x12 \n" +
 	"\vconditional\x18\a \x01(\bR\vconditional\x12\x19\n" +
 	"\bbase_tag\x18\b \x01(\fR\abaseTag\x12+\n" +
-	"\x04attr\x18\t \x01(\v2\x17.millrace.v1.AttrChangeR\x04attr\x12>\n" +
+	"\x04attr\x18\t \x01(\v2\x17.millrace.v2.AttrChangeR\x04attr\x12>\n" +
 	"\aheaders\x18\n" +
-	" \x03(\v2$.millrace.v1.TreeCommit.HeadersEntryR\aheaders\x12\x14\n" +
+	" \x03(\v2$.millrace.v2.TreeCommit.HeadersEntryR\aheaders\x12\x14\n" +
 	"\x05draft\x18\v \x01(\x06R\x05draft\x12\x1a\n" +
 	"\brepeated\x18\f \x01(\bR\brepeated\x12/\n" +
-	"\x06synced\x18\r \x03(\v2\x17.millrace.v1.TreeSyncedR\x06synced\x121\n" +
-	"\x06upload\x18\x11 \x01(\v2\x19.millrace.v1.ClientUploadR\x06upload\x12\x12\n" +
+	"\x06synced\x18\r \x03(\v2\x17.millrace.v2.TreeSyncedR\x06synced\x121\n" +
+	"\x06upload\x18\x11 \x01(\v2\x19.millrace.v2.ClientUploadR\x06upload\x12\x12\n" +
 	"\x04edit\x18\x12 \x01(\bR\x04edit\x12*\n" +
-	"\x04hole\x18\x18 \x01(\v2\x16.millrace.v1.ByteRangeR\x04hole\x12'\n" +
-	"\x03ref\x18\x19 \x01(\v2\x15.millrace.v1.DraftRefR\x03ref\x120\n" +
-	"\x06inline\x18\x1a \x01(\v2\x18.millrace.v1.InlineBytesR\x06inline\x12\x1a\n" +
+	"\x04hole\x18\x18 \x01(\v2\x16.millrace.v2.ByteRangeR\x04hole\x12'\n" +
+	"\x03ref\x18\x19 \x01(\v2\x15.millrace.v2.DraftRefR\x03ref\x120\n" +
+	"\x06inline\x18\x1a \x01(\v2\x18.millrace.v2.InlineBytesR\x06inline\x12\x1a\n" +
 	"\bunclosed\x18\x13 \x01(\bR\bunclosed\x12\x10\n" +
 	"\x03log\x18\x17 \x01(\bR\x03log\x127\n" +
 	"\n" +
-	"truncation\x18\x14 \x01(\v2\x17.millrace.v1.TruncationR\n" +
+	"truncation\x18\x14 \x01(\v2\x17.millrace.v2.TruncationR\n" +
 	"truncation\x12\x19\n" +
 	"\bkeep_old\x18\x15 \x01(\bR\akeepOld\x12\x14\n" +
 	"\x05aside\x18\x16 \x01(\bR\x05aside\x12\x12\n" +
 	"\x04open\x18\x0e \x01(\bR\x04open\x12\x17\n" +
 	"\acopy_up\x18\x0f \x01(\bR\x06copyUp\x121\n" +
-	"\x06staged\x18\x10 \x01(\v2\x19.millrace.v1.StoredObjectR\x06staged\x1a:\n" +
+	"\x06staged\x18\x10 \x01(\v2\x19.millrace.v2.StoredObjectR\x06staged\x1a:\n" +
 	"\fHeadersEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01B\x06\n" +
@@ -6260,7 +6257,7 @@ const file_treestate_proto_rawDesc = "" +
 	"\x04data\x18\x01 \x01(\fR\x04data\x12\x1a\n" +
 	"\bchecksum\x18\x02 \x01(\aR\bchecksum\"\x81\x02\n" +
 	"\x0eTreeWriterStep\x124\n" +
-	"\x04kind\x18\x01 \x01(\x0e2 .millrace.v1.TreeWriterStep.KindR\x04kind\x12\x14\n" +
+	"\x04kind\x18\x01 \x01(\x0e2 .millrace.v2.TreeWriterStep.KindR\x04kind\x12\x14\n" +
 	"\x05inode\x18\x02 \x01(\x04R\x05inode\x12\x1e\n" +
 	"\n" +
 	"truncation\x18\x03 \x01(\x04R\n" +
@@ -6277,15 +6274,15 @@ const file_treestate_proto_rawDesc = "" +
 	"\n" +
 	"KIND_LAPSE\x10\x06\"\xf5\x02\n" +
 	"\tTreeRange\x12/\n" +
-	"\x04kind\x18\x01 \x01(\x0e2\x1b.millrace.v1.TreeRange.KindR\x04kind\x12\x14\n" +
+	"\x04kind\x18\x01 \x01(\x0e2\x1b.millrace.v2.TreeRange.KindR\x04kind\x12\x14\n" +
 	"\x05inode\x18\x02 \x01(\x04R\x05inode\x12,\n" +
-	"\x05range\x18\x03 \x01(\v2\x16.millrace.v1.ByteRangeR\x05range\x12\x16\n" +
+	"\x05range\x18\x03 \x01(\v2\x16.millrace.v2.ByteRangeR\x05range\x12\x16\n" +
 	"\x06source\x18\x04 \x01(\x04R\x06source\x12\x1d\n" +
 	"\n" +
 	"source_tag\x18\x05 \x01(\fR\tsourceTag\x12\x19\n" +
 	"\bbase_tag\x18\x06 \x01(\fR\abaseTag\x12\x12\n" +
 	"\x04edit\x18\a \x01(\bR\x04edit\x12+\n" +
-	"\x04attr\x18\b \x01(\v2\x17.millrace.v1.AttrChangeR\x04attr\"`\n" +
+	"\x04attr\x18\b \x01(\v2\x17.millrace.v2.AttrChangeR\x04attr\"`\n" +
 	"\x04Kind\x12\x14\n" +
 	"\x10KIND_UNSPECIFIED\x10\x00\x12\x10\n" +
 	"\fKIND_RESERVE\x10\x01\x12\x10\n" +
@@ -6299,7 +6296,7 @@ const file_treestate_proto_rawDesc = "" +
 	"\x06length\x18\x02 \x01(\x03R\x06length\"\xa0\x01\n" +
 	"\bTreeKept\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12,\n" +
-	"\x05inode\x18\x02 \x01(\v2\x16.millrace.v1.TreeInodeR\x05inode\x12\x19\n" +
+	"\x05inode\x18\x02 \x01(\v2\x16.millrace.v2.TreeInodeR\x05inode\x12\x19\n" +
 	"\bbase_tag\x18\x03 \x01(\fR\abaseTag\x12\x18\n" +
 	"\asession\x18\x04 \x01(\x04R\asession\x12\x19\n" +
 	"\bsince_ns\x18\x05 \x01(\x10R\asinceNs\"\x9e\x01\n" +
@@ -6315,16 +6312,16 @@ const file_treestate_proto_rawDesc = "" +
 	"\ballocate\x18\x01 \x01(\rR\ballocate\x12\x12\n" +
 	"\x04seal\x18\x02 \x03(\x04R\x04seal\x12\x18\n" +
 	"\adeleted\x18\x03 \x03(\x04R\adeleted\x12/\n" +
-	"\x06synced\x18\x04 \x03(\v2\x17.millrace.v1.TreeSyncedR\x06synced\x12+\n" +
-	"\x05moves\x18\x05 \x03(\v2\x15.millrace.v1.TreeMoveR\x05moves\x12\x16\n" +
+	"\x06synced\x18\x04 \x03(\v2\x17.millrace.v2.TreeSyncedR\x06synced\x12+\n" +
+	"\x05moves\x18\x05 \x03(\v2\x15.millrace.v2.TreeMoveR\x05moves\x12\x16\n" +
 	"\x06quorum\x18\x06 \x01(\rR\x06quorum\x12>\n" +
-	"\vsecondaries\x18\a \x03(\v2\x1c.millrace.v1.TreeSecondariesR\vsecondaries\"+\n" +
+	"\vsecondaries\x18\a \x03(\v2\x1c.millrace.v2.TreeSecondariesR\vsecondaries\"+\n" +
 	"\x0fTreeSecondaries\x12\x18\n" +
 	"\aworkers\x18\x01 \x03(\tR\aworkers\"\xd4\x01\n" +
 	"\n" +
 	"TreeSynced\x12\x18\n" +
 	"\asegment\x18\x01 \x01(\x04R\asegment\x12>\n" +
-	"\alengths\x18\x02 \x03(\v2$.millrace.v1.TreeSynced.LengthsEntryR\alengths\x12\x18\n" +
+	"\alengths\x18\x02 \x03(\v2$.millrace.v2.TreeSynced.LengthsEntryR\alengths\x12\x18\n" +
 	"\awritten\x18\x03 \x01(\x03R\awritten\x12\x16\n" +
 	"\x06closed\x18\x04 \x01(\bR\x06closed\x1a:\n" +
 	"\fLengthsEntry\x12\x10\n" +
@@ -6333,14 +6330,14 @@ const file_treestate_proto_rawDesc = "" +
 	"\bTreeMove\x12\x18\n" +
 	"\acontent\x18\x01 \x01(\x04R\acontent\x12\x12\n" +
 	"\x04from\x18\x02 \x01(\x04R\x04from\x12'\n" +
-	"\x02to\x18\x03 \x01(\v2\x17.millrace.v1.TreeExtentR\x02to\x12)\n" +
-	"\x03was\x18\x04 \x01(\v2\x17.millrace.v1.TreeExtentR\x03was\x12\x16\n" +
+	"\x02to\x18\x03 \x01(\v2\x17.millrace.v2.TreeExtentR\x02to\x12)\n" +
+	"\x03was\x18\x04 \x01(\v2\x17.millrace.v2.TreeExtentR\x03was\x12\x16\n" +
 	"\x06inline\x18\x05 \x01(\bR\x06inline\"\xc8\x01\n" +
 	"\fTreeReplicas\x12\x18\n" +
 	"\asegment\x18\x01 \x01(\x04R\asegment\x12\x10\n" +
 	"\x03add\x18\x02 \x01(\tR\x03add\x124\n" +
-	"\bverified\x18\x03 \x01(\v2\x18.millrace.v1.TreeReplicaR\bverified\x12,\n" +
-	"\x04drop\x18\x04 \x03(\v2\x18.millrace.v1.TreeReplicaR\x04drop\x12\x12\n" +
+	"\bverified\x18\x03 \x01(\v2\x18.millrace.v2.TreeReplicaR\bverified\x12,\n" +
+	"\x04drop\x18\x04 \x03(\v2\x18.millrace.v2.TreeReplicaR\x04drop\x12\x12\n" +
 	"\x04keep\x18\x05 \x01(\rR\x04keep\x12\x14\n" +
 	"\x05shard\x18\x06 \x01(\rR\x05shard\"\xa6\x01\n" +
 	"\n" +
@@ -6349,7 +6346,7 @@ const file_treestate_proto_rawDesc = "" +
 	"\asegment\x18\x02 \x01(\x04R\asegment\x12\x18\n" +
 	"\aworkers\x18\x03 \x03(\tR\aworkers\x12\x18\n" +
 	"\aattempt\x18\x04 \x01(\x04R\aattempt\x128\n" +
-	"\bencoding\x18\x05 \x01(\v2\x1c.millrace.v1.SegmentEncodingR\bencoding\"G\n" +
+	"\bencoding\x18\x05 \x01(\v2\x1c.millrace.v2.SegmentEncodingR\bencoding\"G\n" +
 	"\x0fSegmentEncoding\x12\x16\n" +
 	"\x06length\x18\x01 \x01(\x03R\x06length\x12\x1c\n" +
 	"\tchecksums\x18\x02 \x03(\aR\tchecksums\"?\n" +
@@ -6368,7 +6365,7 @@ const file_treestate_proto_rawDesc = "" +
 	"\bsessions\x18\x05 \x03(\x04R\bsessions\"\x97\x02\n" +
 	"\bTreeLock\x12\x16\n" +
 	"\x06holder\x18\x01 \x01(\x06R\x06holder\x12.\n" +
-	"\x06ranges\x18\x02 \x03(\v2\x16.millrace.v1.LockRangeR\x06ranges\x12\x14\n" +
+	"\x06ranges\x18\x02 \x03(\v2\x16.millrace.v2.LockRangeR\x06ranges\x12\x14\n" +
 	"\x05group\x18\x03 \x01(\x06R\x05group\x12\x14\n" +
 	"\x05inode\x18\x04 \x01(\x04R\x05inode\x12\x12\n" +
 	"\x04path\x18\x05 \x01(\fR\x04path\x12\x14\n" +
@@ -6393,10 +6390,10 @@ const file_treestate_proto_rawDesc = "" +
 	"\afailure\x18\x02 \x01(\fR\afailure\x12\x18\n" +
 	"\aexpired\x18\x03 \x01(\bR\aexpired\x12\x0e\n" +
 	"\x02id\x18\x04 \x01(\x04R\x02id\x12,\n" +
-	"\x05inode\x18\x05 \x01(\v2\x16.millrace.v1.TreeInodeR\x05inode\x12\x14\n" +
+	"\x05inode\x18\x05 \x01(\v2\x16.millrace.v2.TreeInodeR\x05inode\x12\x14\n" +
 	"\x05prior\x18\x06 \x01(\x04R\x05prior\x12\x18\n" +
 	"\arewrite\x18\a \x03(\x04R\arewrite\x122\n" +
-	"\bconflict\x18\b \x01(\v2\x16.millrace.v1.LockRangeR\bconflict\x12\x1a\n" +
+	"\bconflict\x18\b \x01(\v2\x16.millrace.v2.LockRangeR\bconflict\x12\x1a\n" +
 	"\boutdated\x18\t \x01(\bR\boutdated\x12\"\n" +
 	"\rneeds_copy_up\x18\n" +
 	" \x01(\bR\vneedsCopyUp\x12\x1a\n" +
@@ -6438,8 +6435,8 @@ const file_treestate_proto_rawDesc = "" +
 	"\x06edited\x18& \x01(\bR\x06edited\x12\x1a\n" +
 	"\bunclosed\x18' \x01(\bR\bunclosed\x12\x10\n" +
 	"\x03log\x18) \x01(\bR\x03log\x129\n" +
-	"\vtruncations\x18( \x03(\v2\x17.millrace.v1.TruncationR\vtruncations\x12:\n" +
-	"\freservations\x18* \x03(\v2\x16.millrace.v1.ByteRangeR\freservations\x12\x1a\n" +
+	"\vtruncations\x18( \x03(\v2\x17.millrace.v2.TruncationR\vtruncations\x12:\n" +
+	"\freservations\x18* \x03(\v2\x16.millrace.v2.ByteRangeR\freservations\x12\x1a\n" +
 	"\breserved\x18+ \x01(\x03R\breserved\x12\x18\n" +
 	"\aunnamed\x18, \x01(\x04R\aunnamed\x12\x14\n" +
 	"\x05unset\x18\x18 \x01(\rR\x05unset\x12\x14\n" +
@@ -6457,15 +6454,15 @@ const file_treestate_proto_rawDesc = "" +
 	"\x05inode\x18\x02 \x01(\x04R\x05inode\x12\x18\n" +
 	"\aversion\x18\x03 \x01(\x04R\aversion\x12\x14\n" +
 	"\x05since\x18\x04 \x01(\x04R\x05since\x12?\n" +
-	"\aheaders\x18\x05 \x03(\v2%.millrace.v1.TreeContent.HeadersEntryR\aheaders\x12.\n" +
-	"\x05parts\x18\v \x01(\v2\x18.millrace.v1.ClientPartsR\x05parts\x12\x16\n" +
+	"\aheaders\x18\x05 \x03(\v2%.millrace.v2.TreeContent.HeadersEntryR\aheaders\x12.\n" +
+	"\x05parts\x18\v \x01(\v2\x18.millrace.v2.ClientPartsR\x05parts\x12\x16\n" +
 	"\x06copied\x18\f \x01(\bR\x06copied\x12\x16\n" +
 	"\x06object\x18\x06 \x01(\fR\x06object\x12\x1a\n" +
 	"\breleased\x18\a \x01(\bR\breleased\x12\x14\n" +
 	"\x05users\x18\b \x01(\rR\x05users\x12\x18\n" +
 	"\acharged\x18\t \x01(\x03R\acharged\x121\n" +
 	"\x06origin\x18\n" +
-	" \x01(\v2\x19.millrace.v1.StoredObjectR\x06origin\x1a:\n" +
+	" \x01(\v2\x19.millrace.v2.StoredObjectR\x06origin\x1a:\n" +
 	"\fHeadersEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01\"\xaf\x03\n" +
@@ -6486,7 +6483,7 @@ const file_treestate_proto_rawDesc = "" +
 	"\aunbound\x18\v \x01(\bR\aunbound\x12\x1c\n" +
 	"\tsuspended\x18\f \x01(\bR\tsuspended\x12\x16\n" +
 	"\x06frozen\x18\r \x01(\x04R\x06frozen\x12/\n" +
-	"\x06rounds\x18\x0e \x01(\v2\x17.millrace.v1.TreeRoundsR\x06rounds\"\xb6\x01\n" +
+	"\x06rounds\x18\x0e \x01(\v2\x17.millrace.v2.TreeRoundsR\x06rounds\"\xb6\x01\n" +
 	"\n" +
 	"TreeRounds\x12\x10\n" +
 	"\x03cut\x18\x01 \x01(\x04R\x03cut\x12\x12\n" +
@@ -6506,11 +6503,11 @@ const file_treestate_proto_rawDesc = "" +
 	"version_id\x18\x06 \x01(\tR\tversionId\"M\n" +
 	"\tTreeBelow\x12\x12\n" +
 	"\x04seen\x18\x01 \x01(\x04R\x04seen\x12,\n" +
-	"\x05names\x18\x02 \x03(\v2\x16.millrace.v1.TreeAdoptR\x05names\"\x80\x02\n" +
+	"\x05names\x18\x02 \x03(\v2\x16.millrace.v2.TreeAdoptR\x05names\"\x80\x02\n" +
 	"\tTreeAdopt\x121\n" +
-	"\x06object\x18\x01 \x01(\v2\x19.millrace.v1.StoredObjectR\x06object\x12\x12\n" +
+	"\x06object\x18\x01 \x01(\v2\x19.millrace.v2.StoredObjectR\x06object\x12\x12\n" +
 	"\x04type\x18\x02 \x01(\rR\x04type\x12+\n" +
-	"\x04attr\x18\x03 \x01(\v2\x17.millrace.v1.AttrChangeR\x04attr\x12\x16\n" +
+	"\x04attr\x18\x03 \x01(\v2\x17.millrace.v2.AttrChangeR\x04attr\x12\x16\n" +
 	"\x06target\x18\x04 \x01(\fR\x06target\x12\x18\n" +
 	"\aimplied\x18\x05 \x01(\bR\aimplied\x12\x18\n" +
 	"\aindexed\x18\x06 \x01(\bR\aindexed\x12\x16\n" +
@@ -6519,9 +6516,9 @@ const file_treestate_proto_rawDesc = "" +
 	"\aTreeKey\x12\x10\n" +
 	"\x03tag\x18\x01 \x01(\fR\x03tag\x12\x12\n" +
 	"\x04size\x18\x02 \x01(\x03R\x04size\x12.\n" +
-	"\x06stored\x18\x03 \x01(\v2\x16.millrace.v1.TreeStateR\x06stored\x122\n" +
-	"\apending\x18\x04 \x01(\v2\x18.millrace.v1.TreeBacklogR\apending\x12,\n" +
-	"\x04next\x18\x05 \x01(\v2\x18.millrace.v1.TreeBacklogR\x04next\x12\x12\n" +
+	"\x06stored\x18\x03 \x01(\v2\x16.millrace.v2.TreeStateR\x06stored\x122\n" +
+	"\apending\x18\x04 \x01(\v2\x18.millrace.v2.TreeBacklogR\apending\x12,\n" +
+	"\x04next\x18\x05 \x01(\v2\x18.millrace.v2.TreeBacklogR\x04next\x12\x12\n" +
 	"\x04last\x18\x06 \x01(\x04R\x04last\x12\x1d\n" +
 	"\n" +
 	"changed_ns\x18\a \x01(\x10R\tchangedNs\x12\x14\n" +
@@ -6544,16 +6541,16 @@ const file_treestate_proto_rawDesc = "" +
 	"\x05links\x18\x13 \x03(\fR\x05links\x12\x16\n" +
 	"\x06writer\x18\x14 \x01(\x06R\x06writer\x12\x12\n" +
 	"\x04lane\x18\x15 \x01(\x06R\x04lane\x12/\n" +
-	"\x06pinned\x18\x16 \x01(\v2\x17.millrace.v1.TreePinnedR\x06pinned\"\xfe\x01\n" +
+	"\x06pinned\x18\x16 \x01(\v2\x17.millrace.v2.TreePinnedR\x06pinned\"\xfe\x01\n" +
 	"\n" +
 	"TreePinned\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12,\n" +
-	"\x05inode\x18\x02 \x01(\v2\x16.millrace.v1.TreeInodeR\x05inode\x12*\n" +
-	"\x06xattrs\x18\x03 \x03(\v2\x12.millrace.v1.XattrR\x06xattrs\x12,\n" +
-	"\x05state\x18\x04 \x01(\v2\x16.millrace.v1.TreeStateR\x05state\x12\x12\n" +
+	"\x05inode\x18\x02 \x01(\v2\x16.millrace.v2.TreeInodeR\x05inode\x12*\n" +
+	"\x06xattrs\x18\x03 \x03(\v2\x12.millrace.v2.XattrR\x06xattrs\x12,\n" +
+	"\x05state\x18\x04 \x01(\v2\x16.millrace.v2.TreeStateR\x05state\x12\x12\n" +
 	"\x04last\x18\x05 \x01(\x04R\x04last\x12\x16\n" +
 	"\x06writer\x18\x06 \x01(\x06R\x06writer\x12,\n" +
-	"\x04next\x18\a \x01(\v2\x18.millrace.v1.TreeBacklogR\x04next\"n\n" +
+	"\x04next\x18\a \x01(\v2\x18.millrace.v2.TreeBacklogR\x04next\"n\n" +
 	"\tTreeState\x12\x18\n" +
 	"\acontent\x18\x01 \x01(\x04R\acontent\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12\x14\n" +
@@ -6566,17 +6563,17 @@ const file_treestate_proto_rawDesc = "" +
 	"\vfirst_write\x18\x04 \x01(\x04R\n" +
 	"firstWrite\"u\n" +
 	"\fTreeKeySteps\x12.\n" +
-	"\x05steps\x18\x01 \x03(\v2\x18.millrace.v1.TreeKeyStepR\x05steps\x12\x16\n" +
+	"\x05steps\x18\x01 \x03(\v2\x18.millrace.v2.TreeKeyStepR\x05steps\x12\x16\n" +
 	"\x06resume\x18\x02 \x01(\bR\x06resume\x12\x1d\n" +
 	"\n" +
 	"next_round\x18\x03 \x01(\bR\tnextRound\"\x94\x04\n" +
 	"\vTreeKeyStep\x121\n" +
-	"\x04kind\x18\x01 \x01(\x0e2\x1d.millrace.v1.TreeKeyStep.KindR\x04kind\x12\x10\n" +
+	"\x04kind\x18\x01 \x01(\x0e2\x1d.millrace.v2.TreeKeyStep.KindR\x04kind\x12\x10\n" +
 	"\x03key\x18\x02 \x01(\fR\x03key\x12\x18\n" +
 	"\aattempt\x18\x03 \x01(\x04R\aattempt\x12\x12\n" +
 	"\x04last\x18\x04 \x01(\x04R\x04last\x12,\n" +
-	"\x05state\x18\x05 \x01(\v2\x16.millrace.v1.TreeStateR\x05state\x121\n" +
-	"\x06object\x18\x06 \x01(\v2\x19.millrace.v1.StoredObjectR\x06object\x12\x14\n" +
+	"\x05state\x18\x05 \x01(\v2\x16.millrace.v2.TreeStateR\x05state\x121\n" +
+	"\x06object\x18\x06 \x01(\v2\x19.millrace.v2.StoredObjectR\x06object\x12\x14\n" +
 	"\x05maker\x18\a \x01(\x04R\x05maker\x12\x18\n" +
 	"\arefusal\x18\b \x01(\fR\arefusal\x12\x15\n" +
 	"\x06in_use\x18\t \x01(\bR\x05inUse\"\xe9\x01\n" +
@@ -6604,7 +6601,7 @@ const file_treestate_proto_rawDesc = "" +
 	"\aworkers\x18\x02 \x03(\tR\aworkers\x12\x16\n" +
 	"\x06holder\x18\x03 \x01(\x04R\x06holder\x12\x12\n" +
 	"\x04live\x18\x04 \x01(\x03R\x04live\x124\n" +
-	"\breplicas\x18\x05 \x03(\v2\x18.millrace.v1.TreeReplicaR\breplicas\x12\x16\n" +
+	"\breplicas\x18\x05 \x03(\v2\x18.millrace.v2.TreeReplicaR\breplicas\x12\x16\n" +
 	"\x06length\x18\x06 \x01(\x03R\x06length\x12\x18\n" +
 	"\awritten\x18\a \x01(\x03R\awritten\x12\x16\n" +
 	"\x06quorum\x18\b \x01(\rR\x06quorum\x12\x12\n" +
@@ -6614,8 +6611,8 @@ const file_treestate_proto_rawDesc = "" +
 	" \x01(\x10R\tchangedNs\x12\x1c\n" +
 	"\tcompacted\x18\v \x01(\bR\tcompacted\x12\x14\n" +
 	"\x05asked\x18\f \x01(\bR\x05asked\x128\n" +
-	"\bencoding\x18\r \x01(\v2\x1c.millrace.v1.SegmentEncodingR\bencoding\x120\n" +
-	"\x06inline\x18\x0e \x01(\v2\x18.millrace.v1.InlineBytesR\x06inline\"}\n" +
+	"\bencoding\x18\r \x01(\v2\x1c.millrace.v2.SegmentEncodingR\bencoding\x120\n" +
+	"\x06inline\x18\x0e \x01(\v2\x18.millrace.v2.InlineBytesR\x06inline\"}\n" +
 	"\vTreeReplica\x12\x16\n" +
 	"\x06worker\x18\x01 \x01(\tR\x06worker\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\x04R\x02id\x12\x16\n" +
@@ -6635,9 +6632,9 @@ const file_treestate_proto_rawDesc = "" +
 	"\x06source\x18\x02 \x01(\fR\x06source\x12!\n" +
 	"\fsource_mount\x18\x03 \x01(\x04R\vsourceMount\x12\x16\n" +
 	"\x06target\x18\x04 \x01(\fR\x06target\x12%\n" +
-	"\x02at\x18\x05 \x01(\v2\x15.millrace.v1.TreeNameR\x02at\x12\x14\n" +
+	"\x02at\x18\x05 \x01(\v2\x15.millrace.v2.TreeNameR\x02at\x12\x14\n" +
 	"\x05clone\x18\x06 \x01(\bR\x05clone\x123\n" +
-	"\x06method\x18\a \x01(\x0e2\x1b.millrace.v1.SnapshotMethodR\x06method\x12\x1a\n" +
+	"\x06method\x18\a \x01(\x0e2\x1b.millrace.v2.SnapshotMethodR\x06method\x12\x1a\n" +
 	"\bschedule\x18\b \x01(\x04R\bschedule\x12\x1a\n" +
 	"\bconfined\x18\t \x01(\bR\bconfined\x12\x17\n" +
 	"\atime_ns\x18\n" +
@@ -6648,7 +6645,7 @@ const file_treestate_proto_rawDesc = "" +
 	"\x04root\x18\x0e \x01(\x04R\x04root\x12\x18\n" +
 	"\anumbers\x18\x0f \x01(\x04R\anumbers\x12\x14\n" +
 	"\x05added\x18\x15 \x01(\x04R\x05added\x123\n" +
-	"\x06totals\x18\x10 \x01(\v2\x1b.millrace.v1.SnapshotTotalsR\x06totals\x12\x18\n" +
+	"\x06totals\x18\x10 \x01(\v2\x1b.millrace.v2.SnapshotTotalsR\x06totals\x12\x18\n" +
 	"\afailure\x18\x11 \x01(\fR\afailure\x12\x12\n" +
 	"\x04kind\x18\x12 \x01(\rR\x04kind\x12\x18\n" +
 	"\aremoval\x18\x13 \x01(\bR\aremoval\x12\x19\n" +
@@ -6663,7 +6660,7 @@ const file_treestate_proto_rawDesc = "" +
 	"\x06volume\x18\x01 \x01(\x04R\x06volume\x12\x16\n" +
 	"\x06source\x18\x02 \x01(\fR\x06source\x12\x10\n" +
 	"\x03dir\x18\x03 \x01(\fR\x03dir\x123\n" +
-	"\x06method\x18\x04 \x01(\x0e2\x1b.millrace.v1.SnapshotMethodR\x06method\x12\x14\n" +
+	"\x06method\x18\x04 \x01(\x0e2\x1b.millrace.v2.SnapshotMethodR\x06method\x12\x14\n" +
 	"\x05every\x18\x05 \x01(\tR\x05every\x12\x12\n" +
 	"\x04keep\x18\x06 \x01(\rR\x04keep\x12\x14\n" +
 	"\x05owner\x18\a \x01(\tR\x05owner\x12\x1a\n" +
@@ -6675,32 +6672,32 @@ const file_treestate_proto_rawDesc = "" +
 	"\x10TreeSnapshotStep\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x18\n" +
 	"\aattempt\x18\x02 \x01(\x04R\aattempt\x125\n" +
-	"\bschedule\x18\x03 \x01(\v2\x19.millrace.v1.TreeScheduleR\bschedule\x123\n" +
-	"\x06submit\x18\x04 \x01(\v2\x19.millrace.v1.TreeSnapshotH\x00R\x06submit\x12\x16\n" +
+	"\bschedule\x18\x03 \x01(\v2\x19.millrace.v2.TreeScheduleR\bschedule\x123\n" +
+	"\x06submit\x18\x04 \x01(\v2\x19.millrace.v2.TreeSnapshotH\x00R\x06submit\x12\x16\n" +
 	"\x05begin\x18\x05 \x01(\bH\x00R\x05begin\x12\x14\n" +
 	"\x04seen\x18\x06 \x01(\x04H\x00R\x04seen\x12\x1a\n" +
 	"\areserve\x18\a \x01(\x04H\x00R\areserve\x12*\n" +
-	"\x03add\x18\b \x01(\v2\x16.millrace.v1.TreeNodesH\x00R\x03add\x121\n" +
-	"\areplace\x18\t \x01(\v2\x15.millrace.v1.TreeNodeH\x00R\areplace\x127\n" +
+	"\x03add\x18\b \x01(\v2\x16.millrace.v2.TreeNodesH\x00R\x03add\x121\n" +
+	"\areplace\x18\t \x01(\v2\x15.millrace.v2.TreeNodeH\x00R\areplace\x127\n" +
 	"\apublish\x18\n" +
-	" \x01(\v2\x1b.millrace.v1.SnapshotTotalsH\x00R\apublish\x12-\n" +
-	"\x04fail\x18\v \x01(\v2\x17.millrace.v1.TreeResultH\x00R\x04fail\x12\x14\n" +
+	" \x01(\v2\x1b.millrace.v2.SnapshotTotalsH\x00R\apublish\x12-\n" +
+	"\x04fail\x18\v \x01(\v2\x17.millrace.v2.TreeResultH\x00R\x04fail\x12\x14\n" +
 	"\x04wipe\x18\f \x01(\bH\x00R\x04wipe\x12\x18\n" +
 	"\x06remove\x18\r \x01(\bH\x00R\x06remove\x12-\n" +
-	"\x04skip\x18\x0e \x01(\v2\x17.millrace.v1.TreeResultH\x00R\x04skip\x12 \n" +
+	"\x04skip\x18\x0e \x01(\v2\x17.millrace.v2.TreeResultH\x00R\x04skip\x12 \n" +
 	"\n" +
 	"unschedule\x18\x0f \x01(\bH\x00R\n" +
 	"unscheduleB\x06\n" +
 	"\x04step\"8\n" +
 	"\tTreeNodes\x12+\n" +
-	"\x05nodes\x18\x01 \x03(\v2\x15.millrace.v1.TreeNodeR\x05nodes\"\xd3\x01\n" +
+	"\x05nodes\x18\x01 \x03(\v2\x15.millrace.v2.TreeNodeR\x05nodes\"\xd3\x01\n" +
 	"\bTreeNode\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\x04R\x05index\x12\x10\n" +
 	"\x03dir\x18\x02 \x01(\x04R\x03dir\x12\x12\n" +
 	"\x04name\x18\x03 \x01(\fR\x04name\x12,\n" +
-	"\x05inode\x18\x04 \x01(\v2\x16.millrace.v1.TreeInodeR\x05inode\x12*\n" +
-	"\x06xattrs\x18\x05 \x03(\v2\x12.millrace.v1.XattrR\x06xattrs\x121\n" +
-	"\x06origin\x18\x06 \x01(\v2\x19.millrace.v1.StoredObjectR\x06origin\"\xa9\x02\n" +
+	"\x05inode\x18\x04 \x01(\v2\x16.millrace.v2.TreeInodeR\x05inode\x12*\n" +
+	"\x06xattrs\x18\x05 \x03(\v2\x12.millrace.v2.XattrR\x06xattrs\x121\n" +
+	"\x06origin\x18\x06 \x01(\v2\x19.millrace.v2.StoredObjectR\x06origin\"\xa9\x02\n" +
 	"\tTreeDraft\x12\x16\n" +
 	"\x06volume\x18\x01 \x01(\x04R\x06volume\x12\x1a\n" +
 	"\bsequence\x18\x02 \x01(\x04R\bsequence\x12\x18\n" +
@@ -6708,22 +6705,22 @@ const file_treestate_proto_rawDesc = "" +
 	"\n" +
 	"touched_ns\x18\x04 \x01(\x10R\ttouchedNs\x12\x18\n" +
 	"\acontent\x18\x05 \x01(\x04R\acontent\x124\n" +
-	"\tsavepoint\x18\x06 \x01(\v2\x16.millrace.v1.SavepointR\tsavepoint\x12\x18\n" +
+	"\tsavepoint\x18\x06 \x01(\v2\x16.millrace.v2.SavepointR\tsavepoint\x12\x18\n" +
 	"\aspilled\x18\a \x01(\bR\aspilled\x12\x14\n" +
 	"\x05ended\x18\b \x01(\bR\x05ended\x12/\n" +
-	"\x06result\x18\t \x01(\v2\x17.millrace.v1.TreeResultR\x06result\"X\n" +
+	"\x06result\x18\t \x01(\v2\x17.millrace.v2.TreeResultR\x06result\"X\n" +
 	"\tSavepoint\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12\x14\n" +
 	"\x05reach\x18\x02 \x01(\x03R\x05reach\x12\x15\n" +
 	"\x03cut\x18\x03 \x01(\x03H\x00R\x03cut\x88\x01\x01B\x06\n" +
 	"\x04_cut\"\xa5\x03\n" +
 	"\rTreeDraftStep\x123\n" +
-	"\x04kind\x18\x01 \x01(\x0e2\x1f.millrace.v1.TreeDraftStep.KindR\x04kind\x12'\n" +
-	"\x03ref\x18\x02 \x01(\v2\x15.millrace.v1.DraftRefR\x03ref\x124\n" +
-	"\tsavepoint\x18\x03 \x01(\v2\x16.millrace.v1.SavepointR\tsavepoint\x12,\n" +
-	"\x05holes\x18\x04 \x03(\v2\x16.millrace.v1.ByteRangeR\x05holes\x121\n" +
-	"\aextents\x18\x05 \x03(\v2\x17.millrace.v1.TreeExtentR\aextents\x12/\n" +
-	"\x06synced\x18\x06 \x03(\v2\x17.millrace.v1.TreeSyncedR\x06synced\"n\n" +
+	"\x04kind\x18\x01 \x01(\x0e2\x1f.millrace.v2.TreeDraftStep.KindR\x04kind\x12'\n" +
+	"\x03ref\x18\x02 \x01(\v2\x15.millrace.v2.DraftRefR\x03ref\x124\n" +
+	"\tsavepoint\x18\x03 \x01(\v2\x16.millrace.v2.SavepointR\tsavepoint\x12,\n" +
+	"\x05holes\x18\x04 \x03(\v2\x16.millrace.v2.ByteRangeR\x05holes\x121\n" +
+	"\aextents\x18\x05 \x03(\v2\x17.millrace.v2.TreeExtentR\aextents\x12/\n" +
+	"\x06synced\x18\x06 \x03(\v2\x17.millrace.v2.TreeSyncedR\x06synced\"n\n" +
 	"\x04Kind\x12\x14\n" +
 	"\x10KIND_UNSPECIFIED\x10\x00\x12\r\n" +
 	"\tKIND_SAVE\x10\x01\x12\x0f\n" +
@@ -6755,181 +6752,181 @@ func file_treestate_proto_rawDescGZIP() []byte {
 var file_treestate_proto_enumTypes = make([]protoimpl.EnumInfo, 5)
 var file_treestate_proto_msgTypes = make([]protoimpl.MessageInfo, 57)
 var file_treestate_proto_goTypes = []any{
-	(SnapshotMethod)(0),      // 0: millrace.v1.SnapshotMethod
-	(TreeWriterStep_Kind)(0), // 1: millrace.v1.TreeWriterStep.Kind
-	(TreeRange_Kind)(0),      // 2: millrace.v1.TreeRange.Kind
-	(TreeKeyStep_Kind)(0),    // 3: millrace.v1.TreeKeyStep.Kind
-	(TreeDraftStep_Kind)(0),  // 4: millrace.v1.TreeDraftStep.Kind
-	(*TreeOp)(nil),           // 5: millrace.v1.TreeOp
-	(*Stamp)(nil),            // 6: millrace.v1.Stamp
-	(*TreeName)(nil),         // 7: millrace.v1.TreeName
-	(*TreeMake)(nil),         // 8: millrace.v1.TreeMake
-	(*TreeLink)(nil),         // 9: millrace.v1.TreeLink
-	(*TreeUnlink)(nil),       // 10: millrace.v1.TreeUnlink
-	(*TreeRename)(nil),       // 11: millrace.v1.TreeRename
-	(*TreeSetAttr)(nil),      // 12: millrace.v1.TreeSetAttr
-	(*TreeCommit)(nil),       // 13: millrace.v1.TreeCommit
-	(*InlineBytes)(nil),      // 14: millrace.v1.InlineBytes
-	(*TreeWriterStep)(nil),   // 15: millrace.v1.TreeWriterStep
-	(*TreeRange)(nil),        // 16: millrace.v1.TreeRange
-	(*ByteRange)(nil),        // 17: millrace.v1.ByteRange
-	(*TreeKept)(nil),         // 18: millrace.v1.TreeKept
-	(*TreeExtent)(nil),       // 19: millrace.v1.TreeExtent
-	(*TreeSegments)(nil),     // 20: millrace.v1.TreeSegments
-	(*TreeSecondaries)(nil),  // 21: millrace.v1.TreeSecondaries
-	(*TreeSynced)(nil),       // 22: millrace.v1.TreeSynced
-	(*TreeMove)(nil),         // 23: millrace.v1.TreeMove
-	(*TreeReplicas)(nil),     // 24: millrace.v1.TreeReplicas
-	(*TreeEncode)(nil),       // 25: millrace.v1.TreeEncode
-	(*SegmentEncoding)(nil),  // 26: millrace.v1.SegmentEncoding
-	(*TreeBackup)(nil),       // 27: millrace.v1.TreeBackup
-	(*TreeBury)(nil),         // 28: millrace.v1.TreeBury
-	(*TreePurge)(nil),        // 29: millrace.v1.TreePurge
-	(*TreeLock)(nil),         // 30: millrace.v1.TreeLock
-	(*LockRange)(nil),        // 31: millrace.v1.LockRange
-	(*TreeMoveLocks)(nil),    // 32: millrace.v1.TreeMoveLocks
-	(*TreeResult)(nil),       // 33: millrace.v1.TreeResult
-	(*TreeInode)(nil),        // 34: millrace.v1.TreeInode
-	(*TreeContent)(nil),      // 35: millrace.v1.TreeContent
-	(*TreeVolume)(nil),       // 36: millrace.v1.TreeVolume
-	(*TreeRounds)(nil),       // 37: millrace.v1.TreeRounds
-	(*StoredObject)(nil),     // 38: millrace.v1.StoredObject
-	(*TreeBelow)(nil),        // 39: millrace.v1.TreeBelow
-	(*TreeAdopt)(nil),        // 40: millrace.v1.TreeAdopt
-	(*TreeKey)(nil),          // 41: millrace.v1.TreeKey
-	(*TreePinned)(nil),       // 42: millrace.v1.TreePinned
-	(*TreeState)(nil),        // 43: millrace.v1.TreeState
-	(*TreeBacklog)(nil),      // 44: millrace.v1.TreeBacklog
-	(*TreeKeySteps)(nil),     // 45: millrace.v1.TreeKeySteps
-	(*TreeKeyStep)(nil),      // 46: millrace.v1.TreeKeyStep
-	(*TreeSegment)(nil),      // 47: millrace.v1.TreeSegment
-	(*TreeReplica)(nil),      // 48: millrace.v1.TreeReplica
-	(*TreeSession)(nil),      // 49: millrace.v1.TreeSession
-	(*TreeSnapshot)(nil),     // 50: millrace.v1.TreeSnapshot
-	(*SnapshotTotals)(nil),   // 51: millrace.v1.SnapshotTotals
-	(*TreeSchedule)(nil),     // 52: millrace.v1.TreeSchedule
-	(*TreeSnapshotStep)(nil), // 53: millrace.v1.TreeSnapshotStep
-	(*TreeNodes)(nil),        // 54: millrace.v1.TreeNodes
-	(*TreeNode)(nil),         // 55: millrace.v1.TreeNode
-	(*TreeDraft)(nil),        // 56: millrace.v1.TreeDraft
-	(*Savepoint)(nil),        // 57: millrace.v1.Savepoint
-	(*TreeDraftStep)(nil),    // 58: millrace.v1.TreeDraftStep
-	nil,                      // 59: millrace.v1.TreeCommit.HeadersEntry
-	nil,                      // 60: millrace.v1.TreeSynced.LengthsEntry
-	nil,                      // 61: millrace.v1.TreeContent.HeadersEntry
-	(*AttrChange)(nil),       // 62: millrace.v1.AttrChange
-	(*ClientUpload)(nil),     // 63: millrace.v1.ClientUpload
-	(*DraftRef)(nil),         // 64: millrace.v1.DraftRef
-	(*Truncation)(nil),       // 65: millrace.v1.Truncation
-	(*ClientParts)(nil),      // 66: millrace.v1.ClientParts
-	(*Xattr)(nil),            // 67: millrace.v1.Xattr
+	(SnapshotMethod)(0),      // 0: millrace.v2.SnapshotMethod
+	(TreeWriterStep_Kind)(0), // 1: millrace.v2.TreeWriterStep.Kind
+	(TreeRange_Kind)(0),      // 2: millrace.v2.TreeRange.Kind
+	(TreeKeyStep_Kind)(0),    // 3: millrace.v2.TreeKeyStep.Kind
+	(TreeDraftStep_Kind)(0),  // 4: millrace.v2.TreeDraftStep.Kind
+	(*TreeOp)(nil),           // 5: millrace.v2.TreeOp
+	(*Stamp)(nil),            // 6: millrace.v2.Stamp
+	(*TreeName)(nil),         // 7: millrace.v2.TreeName
+	(*TreeMake)(nil),         // 8: millrace.v2.TreeMake
+	(*TreeLink)(nil),         // 9: millrace.v2.TreeLink
+	(*TreeUnlink)(nil),       // 10: millrace.v2.TreeUnlink
+	(*TreeRename)(nil),       // 11: millrace.v2.TreeRename
+	(*TreeSetAttr)(nil),      // 12: millrace.v2.TreeSetAttr
+	(*TreeCommit)(nil),       // 13: millrace.v2.TreeCommit
+	(*InlineBytes)(nil),      // 14: millrace.v2.InlineBytes
+	(*TreeWriterStep)(nil),   // 15: millrace.v2.TreeWriterStep
+	(*TreeRange)(nil),        // 16: millrace.v2.TreeRange
+	(*ByteRange)(nil),        // 17: millrace.v2.ByteRange
+	(*TreeKept)(nil),         // 18: millrace.v2.TreeKept
+	(*TreeExtent)(nil),       // 19: millrace.v2.TreeExtent
+	(*TreeSegments)(nil),     // 20: millrace.v2.TreeSegments
+	(*TreeSecondaries)(nil),  // 21: millrace.v2.TreeSecondaries
+	(*TreeSynced)(nil),       // 22: millrace.v2.TreeSynced
+	(*TreeMove)(nil),         // 23: millrace.v2.TreeMove
+	(*TreeReplicas)(nil),     // 24: millrace.v2.TreeReplicas
+	(*TreeEncode)(nil),       // 25: millrace.v2.TreeEncode
+	(*SegmentEncoding)(nil),  // 26: millrace.v2.SegmentEncoding
+	(*TreeBackup)(nil),       // 27: millrace.v2.TreeBackup
+	(*TreeBury)(nil),         // 28: millrace.v2.TreeBury
+	(*TreePurge)(nil),        // 29: millrace.v2.TreePurge
+	(*TreeLock)(nil),         // 30: millrace.v2.TreeLock
+	(*LockRange)(nil),        // 31: millrace.v2.LockRange
+	(*TreeMoveLocks)(nil),    // 32: millrace.v2.TreeMoveLocks
+	(*TreeResult)(nil),       // 33: millrace.v2.TreeResult
+	(*TreeInode)(nil),        // 34: millrace.v2.TreeInode
+	(*TreeContent)(nil),      // 35: millrace.v2.TreeContent
+	(*TreeVolume)(nil),       // 36: millrace.v2.TreeVolume
+	(*TreeRounds)(nil),       // 37: millrace.v2.TreeRounds
+	(*StoredObject)(nil),     // 38: millrace.v2.StoredObject
+	(*TreeBelow)(nil),        // 39: millrace.v2.TreeBelow
+	(*TreeAdopt)(nil),        // 40: millrace.v2.TreeAdopt
+	(*TreeKey)(nil),          // 41: millrace.v2.TreeKey
+	(*TreePinned)(nil),       // 42: millrace.v2.TreePinned
+	(*TreeState)(nil),        // 43: millrace.v2.TreeState
+	(*TreeBacklog)(nil),      // 44: millrace.v2.TreeBacklog
+	(*TreeKeySteps)(nil),     // 45: millrace.v2.TreeKeySteps
+	(*TreeKeyStep)(nil),      // 46: millrace.v2.TreeKeyStep
+	(*TreeSegment)(nil),      // 47: millrace.v2.TreeSegment
+	(*TreeReplica)(nil),      // 48: millrace.v2.TreeReplica
+	(*TreeSession)(nil),      // 49: millrace.v2.TreeSession
+	(*TreeSnapshot)(nil),     // 50: millrace.v2.TreeSnapshot
+	(*SnapshotTotals)(nil),   // 51: millrace.v2.SnapshotTotals
+	(*TreeSchedule)(nil),     // 52: millrace.v2.TreeSchedule
+	(*TreeSnapshotStep)(nil), // 53: millrace.v2.TreeSnapshotStep
+	(*TreeNodes)(nil),        // 54: millrace.v2.TreeNodes
+	(*TreeNode)(nil),         // 55: millrace.v2.TreeNode
+	(*TreeDraft)(nil),        // 56: millrace.v2.TreeDraft
+	(*Savepoint)(nil),        // 57: millrace.v2.Savepoint
+	(*TreeDraftStep)(nil),    // 58: millrace.v2.TreeDraftStep
+	nil,                      // 59: millrace.v2.TreeCommit.HeadersEntry
+	nil,                      // 60: millrace.v2.TreeSynced.LengthsEntry
+	nil,                      // 61: millrace.v2.TreeContent.HeadersEntry
+	(*AttrChange)(nil),       // 62: millrace.v2.AttrChange
+	(*ClientUpload)(nil),     // 63: millrace.v2.ClientUpload
+	(*DraftRef)(nil),         // 64: millrace.v2.DraftRef
+	(*Truncation)(nil),       // 65: millrace.v2.Truncation
+	(*ClientParts)(nil),      // 66: millrace.v2.ClientParts
+	(*Xattr)(nil),            // 67: millrace.v2.Xattr
 }
 var file_treestate_proto_depIdxs = []int32{
-	6,   // 0: millrace.v1.TreeOp.stamp:type_name -> millrace.v1.Stamp
-	39,  // 1: millrace.v1.TreeOp.below:type_name -> millrace.v1.TreeBelow
-	8,   // 2: millrace.v1.TreeOp.make:type_name -> millrace.v1.TreeMake
-	9,   // 3: millrace.v1.TreeOp.link:type_name -> millrace.v1.TreeLink
-	10,  // 4: millrace.v1.TreeOp.unlink:type_name -> millrace.v1.TreeUnlink
-	11,  // 5: millrace.v1.TreeOp.rename:type_name -> millrace.v1.TreeRename
-	12,  // 6: millrace.v1.TreeOp.set_attr:type_name -> millrace.v1.TreeSetAttr
-	13,  // 7: millrace.v1.TreeOp.commit:type_name -> millrace.v1.TreeCommit
-	49,  // 8: millrace.v1.TreeOp.open_session:type_name -> millrace.v1.TreeSession
-	20,  // 9: millrace.v1.TreeOp.segments:type_name -> millrace.v1.TreeSegments
-	29,  // 10: millrace.v1.TreeOp.purge:type_name -> millrace.v1.TreePurge
-	24,  // 11: millrace.v1.TreeOp.replicas:type_name -> millrace.v1.TreeReplicas
-	27,  // 12: millrace.v1.TreeOp.backup:type_name -> millrace.v1.TreeBackup
-	28,  // 13: millrace.v1.TreeOp.bury:type_name -> millrace.v1.TreeBury
-	30,  // 14: millrace.v1.TreeOp.lock:type_name -> millrace.v1.TreeLock
-	32,  // 15: millrace.v1.TreeOp.move_locks:type_name -> millrace.v1.TreeMoveLocks
-	45,  // 16: millrace.v1.TreeOp.key_steps:type_name -> millrace.v1.TreeKeySteps
-	53,  // 17: millrace.v1.TreeOp.snapshot:type_name -> millrace.v1.TreeSnapshotStep
-	25,  // 18: millrace.v1.TreeOp.encode:type_name -> millrace.v1.TreeEncode
-	15,  // 19: millrace.v1.TreeOp.writer_step:type_name -> millrace.v1.TreeWriterStep
-	16,  // 20: millrace.v1.TreeOp.range:type_name -> millrace.v1.TreeRange
-	58,  // 21: millrace.v1.TreeOp.draft_step:type_name -> millrace.v1.TreeDraftStep
-	7,   // 22: millrace.v1.TreeMake.at:type_name -> millrace.v1.TreeName
-	62,  // 23: millrace.v1.TreeMake.attr:type_name -> millrace.v1.AttrChange
-	7,   // 24: millrace.v1.TreeLink.at:type_name -> millrace.v1.TreeName
-	7,   // 25: millrace.v1.TreeUnlink.at:type_name -> millrace.v1.TreeName
-	7,   // 26: millrace.v1.TreeRename.from:type_name -> millrace.v1.TreeName
-	7,   // 27: millrace.v1.TreeRename.to:type_name -> millrace.v1.TreeName
-	62,  // 28: millrace.v1.TreeSetAttr.attr:type_name -> millrace.v1.AttrChange
-	7,   // 29: millrace.v1.TreeSetAttr.at:type_name -> millrace.v1.TreeName
-	7,   // 30: millrace.v1.TreeCommit.at:type_name -> millrace.v1.TreeName
-	19,  // 31: millrace.v1.TreeCommit.extents:type_name -> millrace.v1.TreeExtent
-	62,  // 32: millrace.v1.TreeCommit.attr:type_name -> millrace.v1.AttrChange
-	59,  // 33: millrace.v1.TreeCommit.headers:type_name -> millrace.v1.TreeCommit.HeadersEntry
-	22,  // 34: millrace.v1.TreeCommit.synced:type_name -> millrace.v1.TreeSynced
-	63,  // 35: millrace.v1.TreeCommit.upload:type_name -> millrace.v1.ClientUpload
-	17,  // 36: millrace.v1.TreeCommit.hole:type_name -> millrace.v1.ByteRange
-	64,  // 37: millrace.v1.TreeCommit.ref:type_name -> millrace.v1.DraftRef
-	14,  // 38: millrace.v1.TreeCommit.inline:type_name -> millrace.v1.InlineBytes
-	65,  // 39: millrace.v1.TreeCommit.truncation:type_name -> millrace.v1.Truncation
-	38,  // 40: millrace.v1.TreeCommit.staged:type_name -> millrace.v1.StoredObject
-	1,   // 41: millrace.v1.TreeWriterStep.kind:type_name -> millrace.v1.TreeWriterStep.Kind
-	2,   // 42: millrace.v1.TreeRange.kind:type_name -> millrace.v1.TreeRange.Kind
-	17,  // 43: millrace.v1.TreeRange.range:type_name -> millrace.v1.ByteRange
-	62,  // 44: millrace.v1.TreeRange.attr:type_name -> millrace.v1.AttrChange
-	34,  // 45: millrace.v1.TreeKept.inode:type_name -> millrace.v1.TreeInode
-	22,  // 46: millrace.v1.TreeSegments.synced:type_name -> millrace.v1.TreeSynced
-	23,  // 47: millrace.v1.TreeSegments.moves:type_name -> millrace.v1.TreeMove
-	21,  // 48: millrace.v1.TreeSegments.secondaries:type_name -> millrace.v1.TreeSecondaries
-	60,  // 49: millrace.v1.TreeSynced.lengths:type_name -> millrace.v1.TreeSynced.LengthsEntry
-	19,  // 50: millrace.v1.TreeMove.to:type_name -> millrace.v1.TreeExtent
-	19,  // 51: millrace.v1.TreeMove.was:type_name -> millrace.v1.TreeExtent
-	48,  // 52: millrace.v1.TreeReplicas.verified:type_name -> millrace.v1.TreeReplica
-	48,  // 53: millrace.v1.TreeReplicas.drop:type_name -> millrace.v1.TreeReplica
-	26,  // 54: millrace.v1.TreeEncode.encoding:type_name -> millrace.v1.SegmentEncoding
-	31,  // 55: millrace.v1.TreeLock.ranges:type_name -> millrace.v1.LockRange
-	34,  // 56: millrace.v1.TreeResult.inode:type_name -> millrace.v1.TreeInode
-	31,  // 57: millrace.v1.TreeResult.conflict:type_name -> millrace.v1.LockRange
-	65,  // 58: millrace.v1.TreeInode.truncations:type_name -> millrace.v1.Truncation
-	17,  // 59: millrace.v1.TreeInode.reservations:type_name -> millrace.v1.ByteRange
-	61,  // 60: millrace.v1.TreeContent.headers:type_name -> millrace.v1.TreeContent.HeadersEntry
-	66,  // 61: millrace.v1.TreeContent.parts:type_name -> millrace.v1.ClientParts
-	38,  // 62: millrace.v1.TreeContent.origin:type_name -> millrace.v1.StoredObject
-	37,  // 63: millrace.v1.TreeVolume.rounds:type_name -> millrace.v1.TreeRounds
-	40,  // 64: millrace.v1.TreeBelow.names:type_name -> millrace.v1.TreeAdopt
-	38,  // 65: millrace.v1.TreeAdopt.object:type_name -> millrace.v1.StoredObject
-	62,  // 66: millrace.v1.TreeAdopt.attr:type_name -> millrace.v1.AttrChange
-	43,  // 67: millrace.v1.TreeKey.stored:type_name -> millrace.v1.TreeState
-	44,  // 68: millrace.v1.TreeKey.pending:type_name -> millrace.v1.TreeBacklog
-	44,  // 69: millrace.v1.TreeKey.next:type_name -> millrace.v1.TreeBacklog
-	42,  // 70: millrace.v1.TreeKey.pinned:type_name -> millrace.v1.TreePinned
-	34,  // 71: millrace.v1.TreePinned.inode:type_name -> millrace.v1.TreeInode
-	67,  // 72: millrace.v1.TreePinned.xattrs:type_name -> millrace.v1.Xattr
-	43,  // 73: millrace.v1.TreePinned.state:type_name -> millrace.v1.TreeState
-	44,  // 74: millrace.v1.TreePinned.next:type_name -> millrace.v1.TreeBacklog
-	46,  // 75: millrace.v1.TreeKeySteps.steps:type_name -> millrace.v1.TreeKeyStep
-	3,   // 76: millrace.v1.TreeKeyStep.kind:type_name -> millrace.v1.TreeKeyStep.Kind
-	43,  // 77: millrace.v1.TreeKeyStep.state:type_name -> millrace.v1.TreeState
-	38,  // 78: millrace.v1.TreeKeyStep.object:type_name -> millrace.v1.StoredObject
-	48,  // 79: millrace.v1.TreeSegment.replicas:type_name -> millrace.v1.TreeReplica
-	26,  // 80: millrace.v1.TreeSegment.encoding:type_name -> millrace.v1.SegmentEncoding
-	14,  // 81: millrace.v1.TreeSegment.inline:type_name -> millrace.v1.InlineBytes
-	7,   // 82: millrace.v1.TreeSnapshot.at:type_name -> millrace.v1.TreeName
-	0,   // 83: millrace.v1.TreeSnapshot.method:type_name -> millrace.v1.SnapshotMethod
-	51,  // 84: millrace.v1.TreeSnapshot.totals:type_name -> millrace.v1.SnapshotTotals
-	0,   // 85: millrace.v1.TreeSchedule.method:type_name -> millrace.v1.SnapshotMethod
-	52,  // 86: millrace.v1.TreeSnapshotStep.schedule:type_name -> millrace.v1.TreeSchedule
-	50,  // 87: millrace.v1.TreeSnapshotStep.submit:type_name -> millrace.v1.TreeSnapshot
-	54,  // 88: millrace.v1.TreeSnapshotStep.add:type_name -> millrace.v1.TreeNodes
-	55,  // 89: millrace.v1.TreeSnapshotStep.replace:type_name -> millrace.v1.TreeNode
-	51,  // 90: millrace.v1.TreeSnapshotStep.publish:type_name -> millrace.v1.SnapshotTotals
-	33,  // 91: millrace.v1.TreeSnapshotStep.fail:type_name -> millrace.v1.TreeResult
-	33,  // 92: millrace.v1.TreeSnapshotStep.skip:type_name -> millrace.v1.TreeResult
-	55,  // 93: millrace.v1.TreeNodes.nodes:type_name -> millrace.v1.TreeNode
-	34,  // 94: millrace.v1.TreeNode.inode:type_name -> millrace.v1.TreeInode
-	67,  // 95: millrace.v1.TreeNode.xattrs:type_name -> millrace.v1.Xattr
-	38,  // 96: millrace.v1.TreeNode.origin:type_name -> millrace.v1.StoredObject
-	57,  // 97: millrace.v1.TreeDraft.savepoint:type_name -> millrace.v1.Savepoint
-	33,  // 98: millrace.v1.TreeDraft.result:type_name -> millrace.v1.TreeResult
-	4,   // 99: millrace.v1.TreeDraftStep.kind:type_name -> millrace.v1.TreeDraftStep.Kind
-	64,  // 100: millrace.v1.TreeDraftStep.ref:type_name -> millrace.v1.DraftRef
-	57,  // 101: millrace.v1.TreeDraftStep.savepoint:type_name -> millrace.v1.Savepoint
-	17,  // 102: millrace.v1.TreeDraftStep.holes:type_name -> millrace.v1.ByteRange
-	19,  // 103: millrace.v1.TreeDraftStep.extents:type_name -> millrace.v1.TreeExtent
-	22,  // 104: millrace.v1.TreeDraftStep.synced:type_name -> millrace.v1.TreeSynced
+	6,   // 0: millrace.v2.TreeOp.stamp:type_name -> millrace.v2.Stamp
+	39,  // 1: millrace.v2.TreeOp.below:type_name -> millrace.v2.TreeBelow
+	8,   // 2: millrace.v2.TreeOp.make:type_name -> millrace.v2.TreeMake
+	9,   // 3: millrace.v2.TreeOp.link:type_name -> millrace.v2.TreeLink
+	10,  // 4: millrace.v2.TreeOp.unlink:type_name -> millrace.v2.TreeUnlink
+	11,  // 5: millrace.v2.TreeOp.rename:type_name -> millrace.v2.TreeRename
+	12,  // 6: millrace.v2.TreeOp.set_attr:type_name -> millrace.v2.TreeSetAttr
+	13,  // 7: millrace.v2.TreeOp.commit:type_name -> millrace.v2.TreeCommit
+	49,  // 8: millrace.v2.TreeOp.open_session:type_name -> millrace.v2.TreeSession
+	20,  // 9: millrace.v2.TreeOp.segments:type_name -> millrace.v2.TreeSegments
+	29,  // 10: millrace.v2.TreeOp.purge:type_name -> millrace.v2.TreePurge
+	24,  // 11: millrace.v2.TreeOp.replicas:type_name -> millrace.v2.TreeReplicas
+	27,  // 12: millrace.v2.TreeOp.backup:type_name -> millrace.v2.TreeBackup
+	28,  // 13: millrace.v2.TreeOp.bury:type_name -> millrace.v2.TreeBury
+	30,  // 14: millrace.v2.TreeOp.lock:type_name -> millrace.v2.TreeLock
+	32,  // 15: millrace.v2.TreeOp.move_locks:type_name -> millrace.v2.TreeMoveLocks
+	45,  // 16: millrace.v2.TreeOp.key_steps:type_name -> millrace.v2.TreeKeySteps
+	53,  // 17: millrace.v2.TreeOp.snapshot:type_name -> millrace.v2.TreeSnapshotStep
+	25,  // 18: millrace.v2.TreeOp.encode:type_name -> millrace.v2.TreeEncode
+	15,  // 19: millrace.v2.TreeOp.writer_step:type_name -> millrace.v2.TreeWriterStep
+	16,  // 20: millrace.v2.TreeOp.range:type_name -> millrace.v2.TreeRange
+	58,  // 21: millrace.v2.TreeOp.draft_step:type_name -> millrace.v2.TreeDraftStep
+	7,   // 22: millrace.v2.TreeMake.at:type_name -> millrace.v2.TreeName
+	62,  // 23: millrace.v2.TreeMake.attr:type_name -> millrace.v2.AttrChange
+	7,   // 24: millrace.v2.TreeLink.at:type_name -> millrace.v2.TreeName
+	7,   // 25: millrace.v2.TreeUnlink.at:type_name -> millrace.v2.TreeName
+	7,   // 26: millrace.v2.TreeRename.from:type_name -> millrace.v2.TreeName
+	7,   // 27: millrace.v2.TreeRename.to:type_name -> millrace.v2.TreeName
+	62,  // 28: millrace.v2.TreeSetAttr.attr:type_name -> millrace.v2.AttrChange
+	7,   // 29: millrace.v2.TreeSetAttr.at:type_name -> millrace.v2.TreeName
+	7,   // 30: millrace.v2.TreeCommit.at:type_name -> millrace.v2.TreeName
+	19,  // 31: millrace.v2.TreeCommit.extents:type_name -> millrace.v2.TreeExtent
+	62,  // 32: millrace.v2.TreeCommit.attr:type_name -> millrace.v2.AttrChange
+	59,  // 33: millrace.v2.TreeCommit.headers:type_name -> millrace.v2.TreeCommit.HeadersEntry
+	22,  // 34: millrace.v2.TreeCommit.synced:type_name -> millrace.v2.TreeSynced
+	63,  // 35: millrace.v2.TreeCommit.upload:type_name -> millrace.v2.ClientUpload
+	17,  // 36: millrace.v2.TreeCommit.hole:type_name -> millrace.v2.ByteRange
+	64,  // 37: millrace.v2.TreeCommit.ref:type_name -> millrace.v2.DraftRef
+	14,  // 38: millrace.v2.TreeCommit.inline:type_name -> millrace.v2.InlineBytes
+	65,  // 39: millrace.v2.TreeCommit.truncation:type_name -> millrace.v2.Truncation
+	38,  // 40: millrace.v2.TreeCommit.staged:type_name -> millrace.v2.StoredObject
+	1,   // 41: millrace.v2.TreeWriterStep.kind:type_name -> millrace.v2.TreeWriterStep.Kind
+	2,   // 42: millrace.v2.TreeRange.kind:type_name -> millrace.v2.TreeRange.Kind
+	17,  // 43: millrace.v2.TreeRange.range:type_name -> millrace.v2.ByteRange
+	62,  // 44: millrace.v2.TreeRange.attr:type_name -> millrace.v2.AttrChange
+	34,  // 45: millrace.v2.TreeKept.inode:type_name -> millrace.v2.TreeInode
+	22,  // 46: millrace.v2.TreeSegments.synced:type_name -> millrace.v2.TreeSynced
+	23,  // 47: millrace.v2.TreeSegments.moves:type_name -> millrace.v2.TreeMove
+	21,  // 48: millrace.v2.TreeSegments.secondaries:type_name -> millrace.v2.TreeSecondaries
+	60,  // 49: millrace.v2.TreeSynced.lengths:type_name -> millrace.v2.TreeSynced.LengthsEntry
+	19,  // 50: millrace.v2.TreeMove.to:type_name -> millrace.v2.TreeExtent
+	19,  // 51: millrace.v2.TreeMove.was:type_name -> millrace.v2.TreeExtent
+	48,  // 52: millrace.v2.TreeReplicas.verified:type_name -> millrace.v2.TreeReplica
+	48,  // 53: millrace.v2.TreeReplicas.drop:type_name -> millrace.v2.TreeReplica
+	26,  // 54: millrace.v2.TreeEncode.encoding:type_name -> millrace.v2.SegmentEncoding
+	31,  // 55: millrace.v2.TreeLock.ranges:type_name -> millrace.v2.LockRange
+	34,  // 56: millrace.v2.TreeResult.inode:type_name -> millrace.v2.TreeInode
+	31,  // 57: millrace.v2.TreeResult.conflict:type_name -> millrace.v2.LockRange
+	65,  // 58: millrace.v2.TreeInode.truncations:type_name -> millrace.v2.Truncation
+	17,  // 59: millrace.v2.TreeInode.reservations:type_name -> millrace.v2.ByteRange
+	61,  // 60: millrace.v2.TreeContent.headers:type_name -> millrace.v2.TreeContent.HeadersEntry
+	66,  // 61: millrace.v2.TreeContent.parts:type_name -> millrace.v2.ClientParts
+	38,  // 62: millrace.v2.TreeContent.origin:type_name -> millrace.v2.StoredObject
+	37,  // 63: millrace.v2.TreeVolume.rounds:type_name -> millrace.v2.TreeRounds
+	40,  // 64: millrace.v2.TreeBelow.names:type_name -> millrace.v2.TreeAdopt
+	38,  // 65: millrace.v2.TreeAdopt.object:type_name -> millrace.v2.StoredObject
+	62,  // 66: millrace.v2.TreeAdopt.attr:type_name -> millrace.v2.AttrChange
+	43,  // 67: millrace.v2.TreeKey.stored:type_name -> millrace.v2.TreeState
+	44,  // 68: millrace.v2.TreeKey.pending:type_name -> millrace.v2.TreeBacklog
+	44,  // 69: millrace.v2.TreeKey.next:type_name -> millrace.v2.TreeBacklog
+	42,  // 70: millrace.v2.TreeKey.pinned:type_name -> millrace.v2.TreePinned
+	34,  // 71: millrace.v2.TreePinned.inode:type_name -> millrace.v2.TreeInode
+	67,  // 72: millrace.v2.TreePinned.xattrs:type_name -> millrace.v2.Xattr
+	43,  // 73: millrace.v2.TreePinned.state:type_name -> millrace.v2.TreeState
+	44,  // 74: millrace.v2.TreePinned.next:type_name -> millrace.v2.TreeBacklog
+	46,  // 75: millrace.v2.TreeKeySteps.steps:type_name -> millrace.v2.TreeKeyStep
+	3,   // 76: millrace.v2.TreeKeyStep.kind:type_name -> millrace.v2.TreeKeyStep.Kind
+	43,  // 77: millrace.v2.TreeKeyStep.state:type_name -> millrace.v2.TreeState
+	38,  // 78: millrace.v2.TreeKeyStep.object:type_name -> millrace.v2.StoredObject
+	48,  // 79: millrace.v2.TreeSegment.replicas:type_name -> millrace.v2.TreeReplica
+	26,  // 80: millrace.v2.TreeSegment.encoding:type_name -> millrace.v2.SegmentEncoding
+	14,  // 81: millrace.v2.TreeSegment.inline:type_name -> millrace.v2.InlineBytes
+	7,   // 82: millrace.v2.TreeSnapshot.at:type_name -> millrace.v2.TreeName
+	0,   // 83: millrace.v2.TreeSnapshot.method:type_name -> millrace.v2.SnapshotMethod
+	51,  // 84: millrace.v2.TreeSnapshot.totals:type_name -> millrace.v2.SnapshotTotals
+	0,   // 85: millrace.v2.TreeSchedule.method:type_name -> millrace.v2.SnapshotMethod
+	52,  // 86: millrace.v2.TreeSnapshotStep.schedule:type_name -> millrace.v2.TreeSchedule
+	50,  // 87: millrace.v2.TreeSnapshotStep.submit:type_name -> millrace.v2.TreeSnapshot
+	54,  // 88: millrace.v2.TreeSnapshotStep.add:type_name -> millrace.v2.TreeNodes
+	55,  // 89: millrace.v2.TreeSnapshotStep.replace:type_name -> millrace.v2.TreeNode
+	51,  // 90: millrace.v2.TreeSnapshotStep.publish:type_name -> millrace.v2.SnapshotTotals
+	33,  // 91: millrace.v2.TreeSnapshotStep.fail:type_name -> millrace.v2.TreeResult
+	33,  // 92: millrace.v2.TreeSnapshotStep.skip:type_name -> millrace.v2.TreeResult
+	55,  // 93: millrace.v2.TreeNodes.nodes:type_name -> millrace.v2.TreeNode
+	34,  // 94: millrace.v2.TreeNode.inode:type_name -> millrace.v2.TreeInode
+	67,  // 95: millrace.v2.TreeNode.xattrs:type_name -> millrace.v2.Xattr
+	38,  // 96: millrace.v2.TreeNode.origin:type_name -> millrace.v2.StoredObject
+	57,  // 97: millrace.v2.TreeDraft.savepoint:type_name -> millrace.v2.Savepoint
+	33,  // 98: millrace.v2.TreeDraft.result:type_name -> millrace.v2.TreeResult
+	4,   // 99: millrace.v2.TreeDraftStep.kind:type_name -> millrace.v2.TreeDraftStep.Kind
+	64,  // 100: millrace.v2.TreeDraftStep.ref:type_name -> millrace.v2.DraftRef
+	57,  // 101: millrace.v2.TreeDraftStep.savepoint:type_name -> millrace.v2.Savepoint
+	17,  // 102: millrace.v2.TreeDraftStep.holes:type_name -> millrace.v2.ByteRange
+	19,  // 103: millrace.v2.TreeDraftStep.extents:type_name -> millrace.v2.TreeExtent
+	22,  // 104: millrace.v2.TreeDraftStep.synced:type_name -> millrace.v2.TreeSynced
 	105, // [105:105] is the sub-list for method output_type
 	105, // [105:105] is the sub-list for method input_type
 	105, // [105:105] is the sub-list for extension type_name

@@ -339,41 +339,41 @@ var File_upload_proto protoreflect.FileDescriptor
 
 const file_upload_proto_rawDesc = "" +
 	"\n" +
-	"\fupload.proto\x12\vmillrace.v1\x1a\fcommon.proto\x1a\n" +
+	"\fupload.proto\x12\vmillrace.v2\x1a\fcommon.proto\x1a\n" +
 	"tree.proto\x1a\x0ftreestate.proto\"<\n" +
 	"\x11CopyOriginRequest\x12'\n" +
-	"\x04file\x18\x01 \x01(\v2\x13.millrace.v1.CopyUpR\x04file\"\x11\n" +
+	"\x04file\x18\x01 \x01(\v2\x13.millrace.v2.CopyUpR\x04file\"\x11\n" +
 	"\x0fCopyOriginReply\"\xfc\x03\n" +
 	"\rUploadRequest\x12\x16\n" +
 	"\x06worker\x18\x01 \x01(\tR\x06worker\x12\x16\n" +
 	"\x06volume\x18\x02 \x01(\x04R\x06volume\x12\x0e\n" +
 	"\x02id\x18\x03 \x01(\tR\x02id\x12-\n" +
-	"\x04over\x18\x04 \x01(\v2\x19.millrace.v1.StoredObjectR\x04over\x12,\n" +
-	"\acopy_up\x18\x05 \x01(\v2\x13.millrace.v1.CopyUpR\x06copyUp\x12\x12\n" +
+	"\x04over\x18\x04 \x01(\v2\x19.millrace.v2.StoredObjectR\x04over\x12,\n" +
+	"\acopy_up\x18\x05 \x01(\v2\x13.millrace.v2.CopyUpR\x06copyUp\x12\x12\n" +
 	"\x04type\x18\x06 \x01(\rR\x04type\x12\x16\n" +
 	"\x06remove\x18\a \x01(\bR\x06remove\x12+\n" +
-	"\x04attr\x18\b \x01(\v2\x17.millrace.v1.AttrChangeR\x04attr\x12\x16\n" +
+	"\x04attr\x18\b \x01(\v2\x17.millrace.v2.AttrChangeR\x04attr\x12\x16\n" +
 	"\x06target\x18\t \x01(\fR\x06target\x125\n" +
 	"\aversion\x18\n" +
-	" \x01(\v2\x1b.millrace.v1.ExtentsRequestR\aversion\x123\n" +
-	"\aextents\x18\v \x01(\v2\x19.millrace.v1.ExtentsReplyR\aextents\x121\n" +
-	"\x06source\x18\f \x01(\v2\x19.millrace.v1.StoredObjectR\x06source\x12\x1d\n" +
+	" \x01(\v2\x1b.millrace.v2.ExtentsRequestR\aversion\x123\n" +
+	"\aextents\x18\v \x01(\v2\x19.millrace.v2.ExtentsReplyR\aextents\x121\n" +
+	"\x06source\x18\f \x01(\v2\x19.millrace.v2.StoredObjectR\x06source\x12\x1d\n" +
 	"\n" +
 	"keep_mtime\x18\r \x01(\bR\tkeepMtime\x12\x1f\n" +
 	"\vkeep_xattrs\x18\x0e \x01(\bR\n" +
 	"keepXattrs\"\xe2\x01\n" +
 	"\vUploadReply\x121\n" +
-	"\x06stored\x18\x01 \x01(\v2\x19.millrace.v1.StoredObjectR\x06stored\x12/\n" +
-	"\x05found\x18\x02 \x01(\v2\x19.millrace.v1.StoredObjectR\x05found\x12\x1f\n" +
+	"\x06stored\x18\x01 \x01(\v2\x19.millrace.v2.StoredObjectR\x06stored\x12/\n" +
+	"\x05found\x18\x02 \x01(\v2\x19.millrace.v2.StoredObjectR\x05found\x12\x1f\n" +
 	"\vsource_gone\x18\x03 \x01(\bR\n" +
 	"sourceGone\x12\x18\n" +
 	"\afailure\x18\x04 \x01(\fR\afailure\x12\x12\n" +
 	"\x04kind\x18\x05 \x01(\rR\x04kind\x12 \n" +
 	"\vunconfirmed\x18\x06 \x01(\bR\vunconfirmed2\x9b\x01\n" +
 	"\rUploadService\x12>\n" +
-	"\x06Upload\x12\x1a.millrace.v1.UploadRequest\x1a\x18.millrace.v1.UploadReply\x12J\n" +
+	"\x06Upload\x12\x1a.millrace.v2.UploadRequest\x1a\x18.millrace.v2.UploadReply\x12J\n" +
 	"\n" +
-	"CopyOrigin\x12\x1e.millrace.v1.CopyOriginRequest\x1a\x1c.millrace.v1.CopyOriginReplyB\x0eZ\fmillrace/apib\x06proto3"
+	"CopyOrigin\x12\x1e.millrace.v2.CopyOriginRequest\x1a\x1c.millrace.v2.CopyOriginReplyB\x0eZ\fmillrace/apib\x06proto3"
 
 var (
 	file_upload_proto_rawDescOnce sync.Once
@@ -389,30 +389,30 @@ func file_upload_proto_rawDescGZIP() []byte {
 
 var file_upload_proto_msgTypes = make([]protoimpl.MessageInfo, 4)
 var file_upload_proto_goTypes = []any{
-	(*CopyOriginRequest)(nil), // 0: millrace.v1.CopyOriginRequest
-	(*CopyOriginReply)(nil),   // 1: millrace.v1.CopyOriginReply
-	(*UploadRequest)(nil),     // 2: millrace.v1.UploadRequest
-	(*UploadReply)(nil),       // 3: millrace.v1.UploadReply
-	(*CopyUp)(nil),            // 4: millrace.v1.CopyUp
-	(*StoredObject)(nil),      // 5: millrace.v1.StoredObject
-	(*AttrChange)(nil),        // 6: millrace.v1.AttrChange
-	(*ExtentsRequest)(nil),    // 7: millrace.v1.ExtentsRequest
-	(*ExtentsReply)(nil),      // 8: millrace.v1.ExtentsReply
+	(*CopyOriginRequest)(nil), // 0: millrace.v2.CopyOriginRequest
+	(*CopyOriginReply)(nil),   // 1: millrace.v2.CopyOriginReply
+	(*UploadRequest)(nil),     // 2: millrace.v2.UploadRequest
+	(*UploadReply)(nil),       // 3: millrace.v2.UploadReply
+	(*CopyUp)(nil),            // 4: millrace.v2.CopyUp
+	(*StoredObject)(nil),      // 5: millrace.v2.StoredObject
+	(*AttrChange)(nil),        // 6: millrace.v2.AttrChange
+	(*ExtentsRequest)(nil),    // 7: millrace.v2.ExtentsRequest
+	(*ExtentsReply)(nil),      // 8: millrace.v2.ExtentsReply
 }
 var file_upload_proto_depIdxs = []int32{
-	4,  // 0: millrace.v1.CopyOriginRequest.file:type_name -> millrace.v1.CopyUp
-	5,  // 1: millrace.v1.UploadRequest.over:type_name -> millrace.v1.StoredObject
-	4,  // 2: millrace.v1.UploadRequest.copy_up:type_name -> millrace.v1.CopyUp
-	6,  // 3: millrace.v1.UploadRequest.attr:type_name -> millrace.v1.AttrChange
-	7,  // 4: millrace.v1.UploadRequest.version:type_name -> millrace.v1.ExtentsRequest
-	8,  // 5: millrace.v1.UploadRequest.extents:type_name -> millrace.v1.ExtentsReply
-	5,  // 6: millrace.v1.UploadRequest.source:type_name -> millrace.v1.StoredObject
-	5,  // 7: millrace.v1.UploadReply.stored:type_name -> millrace.v1.StoredObject
-	5,  // 8: millrace.v1.UploadReply.found:type_name -> millrace.v1.StoredObject
-	2,  // 9: millrace.v1.UploadService.Upload:input_type -> millrace.v1.UploadRequest
-	0,  // 10: millrace.v1.UploadService.CopyOrigin:input_type -> millrace.v1.CopyOriginRequest
-	3,  // 11: millrace.v1.UploadService.Upload:output_type -> millrace.v1.UploadReply
-	1,  // 12: millrace.v1.UploadService.CopyOrigin:output_type -> millrace.v1.CopyOriginReply
+	4,  // 0: millrace.v2.CopyOriginRequest.file:type_name -> millrace.v2.CopyUp
+	5,  // 1: millrace.v2.UploadRequest.over:type_name -> millrace.v2.StoredObject
+	4,  // 2: millrace.v2.UploadRequest.copy_up:type_name -> millrace.v2.CopyUp
+	6,  // 3: millrace.v2.UploadRequest.attr:type_name -> millrace.v2.AttrChange
+	7,  // 4: millrace.v2.UploadRequest.version:type_name -> millrace.v2.ExtentsRequest
+	8,  // 5: millrace.v2.UploadRequest.extents:type_name -> millrace.v2.ExtentsReply
+	5,  // 6: millrace.v2.UploadRequest.source:type_name -> millrace.v2.StoredObject
+	5,  // 7: millrace.v2.UploadReply.stored:type_name -> millrace.v2.StoredObject
+	5,  // 8: millrace.v2.UploadReply.found:type_name -> millrace.v2.StoredObject
+	2,  // 9: millrace.v2.UploadService.Upload:input_type -> millrace.v2.UploadRequest
+	0,  // 10: millrace.v2.UploadService.CopyOrigin:input_type -> millrace.v2.CopyOriginRequest
+	3,  // 11: millrace.v2.UploadService.Upload:output_type -> millrace.v2.UploadReply
+	1,  // 12: millrace.v2.UploadService.CopyOrigin:output_type -> millrace.v2.CopyOriginReply
 	11, // [11:13] is the sub-list for method output_type
 	9,  // [9:11] is the sub-list for method input_type
 	9,  // [9:9] is the sub-list for extension type_name

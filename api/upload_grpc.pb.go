@@ -19,8 +19,8 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	UploadService_Upload_FullMethodName     = "/millrace.v1.UploadService/Upload"
-	UploadService_CopyOrigin_FullMethodName = "/millrace.v1.UploadService/CopyOrigin"
+	UploadService_Upload_FullMethodName     = "/millrace.v2.UploadService/Upload"
+	UploadService_CopyOrigin_FullMethodName = "/millrace.v2.UploadService/CopyOrigin"
 )
 
 // UploadServiceClient is the client API for UploadService service.
@@ -152,7 +152,7 @@ func _UploadService_CopyOrigin_Handler(srv interface{}, ctx context.Context, dec
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
 var UploadService_ServiceDesc = grpc.ServiceDesc{
-	ServiceName: "millrace.v1.UploadService",
+	ServiceName: "millrace.v2.UploadService",
 	HandlerType: (*UploadServiceServer)(nil),
 	Methods: []grpc.MethodDesc{
 		{

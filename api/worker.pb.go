@@ -1841,7 +1841,7 @@ type SegmentSpaceReply struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	FreeBytes     int64                  `protobuf:"varint,1,opt,name=free_bytes,json=freeBytes,proto3" json:"free_bytes,omitempty"`
 	Disk          string                 `protobuf:"bytes,2,opt,name=disk,proto3" json:"disk,omitempty"`                                                                              // equal for workers that share a file system
-	Disks         map[string]int64       `protobuf:"bytes,3,rep,name=disks,proto3" json:"disks,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"` // free_bytes by file system, each named like disk. An older worker has only that one
+	Disks         map[string]int64       `protobuf:"bytes,3,rep,name=disks,proto3" json:"disks,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"` // free_bytes by file system, each named like disk
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1901,7 +1901,7 @@ var File_worker_proto protoreflect.FileDescriptor
 
 const file_worker_proto_rawDesc = "" +
 	"\n" +
-	"\fworker.proto\x12\vmillrace.v1\x1a\fcommon.proto\x1a\vrules.proto\"\x96\x01\n" +
+	"\fworker.proto\x12\vmillrace.v2\x1a\fcommon.proto\x1a\vrules.proto\"\x96\x01\n" +
 	"\bLoadItem\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12\x16\n" +
 	"\x06ticket\x18\x02 \x01(\fR\x06ticket\x12\x1f\n" +
@@ -1914,12 +1914,12 @@ const file_worker_proto_rawDesc = "" +
 	"\x06job_id\x18\x01 \x01(\tR\x05jobId\x12\x17\n" +
 	"\atask_id\x18\x02 \x01(\x04R\x06taskId\x12'\n" +
 	"\x0fplacement_epoch\x18\x03 \x01(\x04R\x0eplacementEpoch\x12+\n" +
-	"\x05items\x18\x04 \x03(\v2\x15.millrace.v1.LoadItemR\x05items\x12\x1b\n" +
+	"\x05items\x18\x04 \x03(\v2\x15.millrace.v2.LoadItemR\x05items\x12\x1b\n" +
 	"\topen_jobs\x18\x05 \x03(\tR\bopenJobs\x122\n" +
-	"\bexpected\x18\x06 \x03(\v2\x16.millrace.v1.LoadPlaceR\bexpected\x12\x1d\n" +
+	"\bexpected\x18\x06 \x03(\v2\x16.millrace.v2.LoadPlaceR\bexpected\x12\x1d\n" +
 	"\n" +
 	"jobs_index\x18< \x01(\x04R\tjobsIndex\x12.\n" +
-	"\x06places\x18= \x03(\v2\x16.millrace.v1.LoadPlaceR\x06places\x12\x16\n" +
+	"\x06places\x18= \x03(\v2\x16.millrace.v2.LoadPlaceR\x06places\x12\x16\n" +
 	"\x06medium\x18F \x01(\tR\x06medium\x12\x16\n" +
 	"\x06verify\x18G \x01(\bR\x06verify\x12\x1c\n" +
 	"\tbandwidth\x18H \x01(\x03R\tbandwidth\":\n" +
@@ -1947,7 +1947,7 @@ const file_worker_proto_rawDesc = "" +
 	"\x0fLoadLossesReply\x12\x1d\n" +
 	"\n" +
 	"account_ms\x18\x01 \x01(\x03R\taccountMs\x12+\n" +
-	"\x05files\x18\x02 \x03(\v2\x15.millrace.v1.LostFileR\x05files\x12\x1d\n" +
+	"\x05files\x18\x02 \x03(\v2\x15.millrace.v2.LostFileR\x05files\x12\x1d\n" +
 	"\n" +
 	"more_files\x18\x03 \x01(\x03R\tmoreFiles\x12\x1d\n" +
 	"\n" +
@@ -1970,12 +1970,12 @@ const file_worker_proto_rawDesc = "" +
 	"\n" +
 	"CachedFile\x12\x14\n" +
 	"\x05bytes\x18\x01 \x01(\x03R\x05bytes\x120\n" +
-	"\x06blocks\x18\x02 \x03(\v2\x18.millrace.v1.CachedBlockR\x06blocks\"9\n" +
+	"\x06blocks\x18\x02 \x03(\v2\x18.millrace.v2.CachedBlockR\x06blocks\"9\n" +
 	"\vCachedBlock\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\rR\x05index\x12\x14\n" +
 	"\x05bytes\x18\x02 \x01(\x03R\x05bytes\"<\n" +
 	"\vCachedReply\x12-\n" +
-	"\x05files\x18\x01 \x03(\v2\x17.millrace.v1.CachedFileR\x05files\"C\n" +
+	"\x05files\x18\x01 \x03(\v2\x17.millrace.v2.CachedFileR\x05files\"C\n" +
 	"\x12CachedUsageRequest\x12\x19\n" +
 	"\bmount_id\x18\x01 \x01(\x04R\amountId\x12\x12\n" +
 	"\x04path\x18\x02 \x01(\fR\x04path\">\n" +
@@ -1983,27 +1983,27 @@ const file_worker_proto_rawDesc = "" +
 	"\x05bytes\x18\x01 \x01(\x03R\x05bytes\x12\x14\n" +
 	"\x05files\x18\x02 \x01(\x03R\x05files\"F\n" +
 	"\x12CheckMountsRequest\x120\n" +
-	"\x06mounts\x18\x01 \x03(\v2\x18.millrace.v1.MountSampleR\x06mounts\"f\n" +
+	"\x06mounts\x18\x01 \x03(\v2\x18.millrace.v2.MountSampleR\x06mounts\"f\n" +
 	"\vMountSample\x12\x19\n" +
 	"\bmount_id\x18\x01 \x01(\x04R\amountId\x12\x12\n" +
 	"\x04path\x18\x02 \x01(\fR\x04path\x12\x10\n" +
 	"\x03tag\x18\x03 \x01(\fR\x03tag\x12\x16\n" +
 	"\x06length\x18\x04 \x01(\x03R\x06length\"G\n" +
 	"\x10CheckMountsReply\x123\n" +
-	"\btroubles\x18\x01 \x03(\v2\x17.millrace.v1.UFSTroubleR\btroubles\"\x10\n" +
+	"\btroubles\x18\x01 \x03(\v2\x17.millrace.v2.UFSTroubleR\btroubles\"\x10\n" +
 	"\x0eFiguresRequest\"\xa6\x01\n" +
 	"\fFiguresReply\x12'\n" +
-	"\x05tiers\x18\x01 \x03(\v2\x11.millrace.v1.TierR\x05tiers\x121\n" +
-	"\bcounters\x18\x02 \x01(\v2\x15.millrace.v1.CountersR\bcounters\x12:\n" +
-	"\fufs_troubles\x18\x03 \x03(\v2\x17.millrace.v1.UFSTroubleR\vufsTroubles\"\\\n" +
+	"\x05tiers\x18\x01 \x03(\v2\x11.millrace.v2.TierR\x05tiers\x121\n" +
+	"\bcounters\x18\x02 \x01(\v2\x15.millrace.v2.CountersR\bcounters\x12:\n" +
+	"\fufs_troubles\x18\x03 \x03(\v2\x17.millrace.v2.UFSTroubleR\vufsTroubles\"\\\n" +
 	"\x11ApplyRulesRequest\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12(\n" +
-	"\x05rules\x18\x02 \x01(\v2\x12.millrace.v1.RulesR\x05rules\"\x11\n" +
+	"\x05rules\x18\x02 \x01(\v2\x12.millrace.v2.RulesR\x05rules\"\x11\n" +
 	"\x0fApplyRulesReply\"\x12\n" +
 	"\x10RuleUsageRequest\"?\n" +
 	"\x0eRuleUsageReply\x12-\n" +
-	"\x05rules\x18\x01 \x03(\v2\x17.millrace.v1.RuleStatusR\x05rules\"C\n" +
+	"\x05rules\x18\x01 \x03(\v2\x17.millrace.v2.RuleStatusR\x05rules\"C\n" +
 	"\x12PinnedUsageRequest\x12\x19\n" +
 	"\bmount_id\x18\x01 \x01(\x04R\amountId\x12\x12\n" +
 	"\x04path\x18\x02 \x01(\fR\x04path\"(\n" +
@@ -2015,7 +2015,7 @@ const file_worker_proto_rawDesc = "" +
 	"\x04tree\x18\x03 \x01(\fR\x04tree\x12\x14\n" +
 	"\x05after\x18\x04 \x01(\fR\x05after\"X\n" +
 	"\x11ListVersionsReply\x12/\n" +
-	"\x05files\x18\x01 \x03(\v2\x19.millrace.v1.FileVersionsR\x05files\x12\x12\n" +
+	"\x05files\x18\x01 \x03(\v2\x19.millrace.v2.FileVersionsR\x05files\x12\x12\n" +
 	"\x04more\x18\x02 \x01(\bR\x04more\"=\n" +
 	"\fFileVersions\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\fR\x04path\x12\x19\n" +
@@ -2029,27 +2029,27 @@ const file_worker_proto_rawDesc = "" +
 	"\n" +
 	"free_bytes\x18\x01 \x01(\x03R\tfreeBytes\x12\x12\n" +
 	"\x04disk\x18\x02 \x01(\tR\x04disk\x12?\n" +
-	"\x05disks\x18\x03 \x03(\v2).millrace.v1.SegmentSpaceReply.DisksEntryR\x05disks\x1a8\n" +
+	"\x05disks\x18\x03 \x03(\v2).millrace.v2.SegmentSpaceReply.DisksEntryR\x05disks\x1a8\n" +
 	"\n" +
 	"DisksEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x012\xd1\a\n" +
 	"\rWorkerService\x12?\n" +
-	"\vRunLoadTask\x12\x15.millrace.v1.LoadTask\x1a\x17.millrace.v1.LoadResult0\x01\x12J\n" +
+	"\vRunLoadTask\x12\x15.millrace.v2.LoadTask\x1a\x17.millrace.v2.LoadResult0\x01\x12J\n" +
 	"\n" +
-	"LoadLosses\x12\x1e.millrace.v1.LoadLossesRequest\x1a\x1c.millrace.v1.LoadLossesReply\x128\n" +
-	"\x04Drop\x12\x18.millrace.v1.DropRequest\x1a\x16.millrace.v1.DropReply\x12>\n" +
-	"\x06Cached\x12\x1a.millrace.v1.CachedRequest\x1a\x18.millrace.v1.CachedReply\x12M\n" +
-	"\vCachedUsage\x12\x1f.millrace.v1.CachedUsageRequest\x1a\x1d.millrace.v1.CachedUsageReply\x12M\n" +
-	"\vCheckMounts\x12\x1f.millrace.v1.CheckMountsRequest\x1a\x1d.millrace.v1.CheckMountsReply\x12P\n" +
-	"\fSegmentSpace\x12 .millrace.v1.SegmentSpaceRequest\x1a\x1e.millrace.v1.SegmentSpaceReply\x12A\n" +
-	"\aFigures\x12\x1b.millrace.v1.FiguresRequest\x1a\x19.millrace.v1.FiguresReply\x12J\n" +
+	"LoadLosses\x12\x1e.millrace.v2.LoadLossesRequest\x1a\x1c.millrace.v2.LoadLossesReply\x128\n" +
+	"\x04Drop\x12\x18.millrace.v2.DropRequest\x1a\x16.millrace.v2.DropReply\x12>\n" +
+	"\x06Cached\x12\x1a.millrace.v2.CachedRequest\x1a\x18.millrace.v2.CachedReply\x12M\n" +
+	"\vCachedUsage\x12\x1f.millrace.v2.CachedUsageRequest\x1a\x1d.millrace.v2.CachedUsageReply\x12M\n" +
+	"\vCheckMounts\x12\x1f.millrace.v2.CheckMountsRequest\x1a\x1d.millrace.v2.CheckMountsReply\x12P\n" +
+	"\fSegmentSpace\x12 .millrace.v2.SegmentSpaceRequest\x1a\x1e.millrace.v2.SegmentSpaceReply\x12A\n" +
+	"\aFigures\x12\x1b.millrace.v2.FiguresRequest\x1a\x19.millrace.v2.FiguresReply\x12J\n" +
 	"\n" +
-	"ApplyRules\x12\x1e.millrace.v1.ApplyRulesRequest\x1a\x1c.millrace.v1.ApplyRulesReply\x12G\n" +
-	"\tRuleUsage\x12\x1d.millrace.v1.RuleUsageRequest\x1a\x1b.millrace.v1.RuleUsageReply\x12M\n" +
-	"\vPinnedUsage\x12\x1f.millrace.v1.PinnedUsageRequest\x1a\x1d.millrace.v1.PinnedUsageReply\x12P\n" +
-	"\fListVersions\x12 .millrace.v1.ListVersionsRequest\x1a\x1e.millrace.v1.ListVersionsReply\x12P\n" +
-	"\fMarkVersions\x12 .millrace.v1.MarkVersionsRequest\x1a\x1e.millrace.v1.MarkVersionsReplyB\x0eZ\fmillrace/apib\x06proto3"
+	"ApplyRules\x12\x1e.millrace.v2.ApplyRulesRequest\x1a\x1c.millrace.v2.ApplyRulesReply\x12G\n" +
+	"\tRuleUsage\x12\x1d.millrace.v2.RuleUsageRequest\x1a\x1b.millrace.v2.RuleUsageReply\x12M\n" +
+	"\vPinnedUsage\x12\x1f.millrace.v2.PinnedUsageRequest\x1a\x1d.millrace.v2.PinnedUsageReply\x12P\n" +
+	"\fListVersions\x12 .millrace.v2.ListVersionsRequest\x1a\x1e.millrace.v2.ListVersionsReply\x12P\n" +
+	"\fMarkVersions\x12 .millrace.v2.MarkVersionsRequest\x1a\x1e.millrace.v2.MarkVersionsReplyB\x0eZ\fmillrace/apib\x06proto3"
 
 var (
 	file_worker_proto_rawDescOnce sync.Once
@@ -2065,88 +2065,88 @@ func file_worker_proto_rawDescGZIP() []byte {
 
 var file_worker_proto_msgTypes = make([]protoimpl.MessageInfo, 34)
 var file_worker_proto_goTypes = []any{
-	(*LoadItem)(nil),            // 0: millrace.v1.LoadItem
-	(*LoadTask)(nil),            // 1: millrace.v1.LoadTask
-	(*LoadPlace)(nil),           // 2: millrace.v1.LoadPlace
-	(*LoadResult)(nil),          // 3: millrace.v1.LoadResult
-	(*LoadLossesRequest)(nil),   // 4: millrace.v1.LoadLossesRequest
-	(*LoadLossesReply)(nil),     // 5: millrace.v1.LoadLossesReply
-	(*LostFile)(nil),            // 6: millrace.v1.LostFile
-	(*DropRequest)(nil),         // 7: millrace.v1.DropRequest
-	(*DropReply)(nil),           // 8: millrace.v1.DropReply
-	(*CachedRequest)(nil),       // 9: millrace.v1.CachedRequest
-	(*CachedFile)(nil),          // 10: millrace.v1.CachedFile
-	(*CachedBlock)(nil),         // 11: millrace.v1.CachedBlock
-	(*CachedReply)(nil),         // 12: millrace.v1.CachedReply
-	(*CachedUsageRequest)(nil),  // 13: millrace.v1.CachedUsageRequest
-	(*CachedUsageReply)(nil),    // 14: millrace.v1.CachedUsageReply
-	(*CheckMountsRequest)(nil),  // 15: millrace.v1.CheckMountsRequest
-	(*MountSample)(nil),         // 16: millrace.v1.MountSample
-	(*CheckMountsReply)(nil),    // 17: millrace.v1.CheckMountsReply
-	(*FiguresRequest)(nil),      // 18: millrace.v1.FiguresRequest
-	(*FiguresReply)(nil),        // 19: millrace.v1.FiguresReply
-	(*ApplyRulesRequest)(nil),   // 20: millrace.v1.ApplyRulesRequest
-	(*ApplyRulesReply)(nil),     // 21: millrace.v1.ApplyRulesReply
-	(*RuleUsageRequest)(nil),    // 22: millrace.v1.RuleUsageRequest
-	(*RuleUsageReply)(nil),      // 23: millrace.v1.RuleUsageReply
-	(*PinnedUsageRequest)(nil),  // 24: millrace.v1.PinnedUsageRequest
-	(*PinnedUsageReply)(nil),    // 25: millrace.v1.PinnedUsageReply
-	(*ListVersionsRequest)(nil), // 26: millrace.v1.ListVersionsRequest
-	(*ListVersionsReply)(nil),   // 27: millrace.v1.ListVersionsReply
-	(*FileVersions)(nil),        // 28: millrace.v1.FileVersions
-	(*MarkVersionsRequest)(nil), // 29: millrace.v1.MarkVersionsRequest
-	(*MarkVersionsReply)(nil),   // 30: millrace.v1.MarkVersionsReply
-	(*SegmentSpaceRequest)(nil), // 31: millrace.v1.SegmentSpaceRequest
-	(*SegmentSpaceReply)(nil),   // 32: millrace.v1.SegmentSpaceReply
-	nil,                         // 33: millrace.v1.SegmentSpaceReply.DisksEntry
-	(*UFSTrouble)(nil),          // 34: millrace.v1.UFSTrouble
-	(*Tier)(nil),                // 35: millrace.v1.Tier
-	(*Counters)(nil),            // 36: millrace.v1.Counters
-	(*Rules)(nil),               // 37: millrace.v1.Rules
-	(*RuleStatus)(nil),          // 38: millrace.v1.RuleStatus
+	(*LoadItem)(nil),            // 0: millrace.v2.LoadItem
+	(*LoadTask)(nil),            // 1: millrace.v2.LoadTask
+	(*LoadPlace)(nil),           // 2: millrace.v2.LoadPlace
+	(*LoadResult)(nil),          // 3: millrace.v2.LoadResult
+	(*LoadLossesRequest)(nil),   // 4: millrace.v2.LoadLossesRequest
+	(*LoadLossesReply)(nil),     // 5: millrace.v2.LoadLossesReply
+	(*LostFile)(nil),            // 6: millrace.v2.LostFile
+	(*DropRequest)(nil),         // 7: millrace.v2.DropRequest
+	(*DropReply)(nil),           // 8: millrace.v2.DropReply
+	(*CachedRequest)(nil),       // 9: millrace.v2.CachedRequest
+	(*CachedFile)(nil),          // 10: millrace.v2.CachedFile
+	(*CachedBlock)(nil),         // 11: millrace.v2.CachedBlock
+	(*CachedReply)(nil),         // 12: millrace.v2.CachedReply
+	(*CachedUsageRequest)(nil),  // 13: millrace.v2.CachedUsageRequest
+	(*CachedUsageReply)(nil),    // 14: millrace.v2.CachedUsageReply
+	(*CheckMountsRequest)(nil),  // 15: millrace.v2.CheckMountsRequest
+	(*MountSample)(nil),         // 16: millrace.v2.MountSample
+	(*CheckMountsReply)(nil),    // 17: millrace.v2.CheckMountsReply
+	(*FiguresRequest)(nil),      // 18: millrace.v2.FiguresRequest
+	(*FiguresReply)(nil),        // 19: millrace.v2.FiguresReply
+	(*ApplyRulesRequest)(nil),   // 20: millrace.v2.ApplyRulesRequest
+	(*ApplyRulesReply)(nil),     // 21: millrace.v2.ApplyRulesReply
+	(*RuleUsageRequest)(nil),    // 22: millrace.v2.RuleUsageRequest
+	(*RuleUsageReply)(nil),      // 23: millrace.v2.RuleUsageReply
+	(*PinnedUsageRequest)(nil),  // 24: millrace.v2.PinnedUsageRequest
+	(*PinnedUsageReply)(nil),    // 25: millrace.v2.PinnedUsageReply
+	(*ListVersionsRequest)(nil), // 26: millrace.v2.ListVersionsRequest
+	(*ListVersionsReply)(nil),   // 27: millrace.v2.ListVersionsReply
+	(*FileVersions)(nil),        // 28: millrace.v2.FileVersions
+	(*MarkVersionsRequest)(nil), // 29: millrace.v2.MarkVersionsRequest
+	(*MarkVersionsReply)(nil),   // 30: millrace.v2.MarkVersionsReply
+	(*SegmentSpaceRequest)(nil), // 31: millrace.v2.SegmentSpaceRequest
+	(*SegmentSpaceReply)(nil),   // 32: millrace.v2.SegmentSpaceReply
+	nil,                         // 33: millrace.v2.SegmentSpaceReply.DisksEntry
+	(*UFSTrouble)(nil),          // 34: millrace.v2.UFSTrouble
+	(*Tier)(nil),                // 35: millrace.v2.Tier
+	(*Counters)(nil),            // 36: millrace.v2.Counters
+	(*Rules)(nil),               // 37: millrace.v2.Rules
+	(*RuleStatus)(nil),          // 38: millrace.v2.RuleStatus
 }
 var file_worker_proto_depIdxs = []int32{
-	0,  // 0: millrace.v1.LoadTask.items:type_name -> millrace.v1.LoadItem
-	2,  // 1: millrace.v1.LoadTask.expected:type_name -> millrace.v1.LoadPlace
-	2,  // 2: millrace.v1.LoadTask.places:type_name -> millrace.v1.LoadPlace
-	6,  // 3: millrace.v1.LoadLossesReply.files:type_name -> millrace.v1.LostFile
-	11, // 4: millrace.v1.CachedFile.blocks:type_name -> millrace.v1.CachedBlock
-	10, // 5: millrace.v1.CachedReply.files:type_name -> millrace.v1.CachedFile
-	16, // 6: millrace.v1.CheckMountsRequest.mounts:type_name -> millrace.v1.MountSample
-	34, // 7: millrace.v1.CheckMountsReply.troubles:type_name -> millrace.v1.UFSTrouble
-	35, // 8: millrace.v1.FiguresReply.tiers:type_name -> millrace.v1.Tier
-	36, // 9: millrace.v1.FiguresReply.counters:type_name -> millrace.v1.Counters
-	34, // 10: millrace.v1.FiguresReply.ufs_troubles:type_name -> millrace.v1.UFSTrouble
-	37, // 11: millrace.v1.ApplyRulesRequest.rules:type_name -> millrace.v1.Rules
-	38, // 12: millrace.v1.RuleUsageReply.rules:type_name -> millrace.v1.RuleStatus
-	28, // 13: millrace.v1.ListVersionsReply.files:type_name -> millrace.v1.FileVersions
-	33, // 14: millrace.v1.SegmentSpaceReply.disks:type_name -> millrace.v1.SegmentSpaceReply.DisksEntry
-	1,  // 15: millrace.v1.WorkerService.RunLoadTask:input_type -> millrace.v1.LoadTask
-	4,  // 16: millrace.v1.WorkerService.LoadLosses:input_type -> millrace.v1.LoadLossesRequest
-	7,  // 17: millrace.v1.WorkerService.Drop:input_type -> millrace.v1.DropRequest
-	9,  // 18: millrace.v1.WorkerService.Cached:input_type -> millrace.v1.CachedRequest
-	13, // 19: millrace.v1.WorkerService.CachedUsage:input_type -> millrace.v1.CachedUsageRequest
-	15, // 20: millrace.v1.WorkerService.CheckMounts:input_type -> millrace.v1.CheckMountsRequest
-	31, // 21: millrace.v1.WorkerService.SegmentSpace:input_type -> millrace.v1.SegmentSpaceRequest
-	18, // 22: millrace.v1.WorkerService.Figures:input_type -> millrace.v1.FiguresRequest
-	20, // 23: millrace.v1.WorkerService.ApplyRules:input_type -> millrace.v1.ApplyRulesRequest
-	22, // 24: millrace.v1.WorkerService.RuleUsage:input_type -> millrace.v1.RuleUsageRequest
-	24, // 25: millrace.v1.WorkerService.PinnedUsage:input_type -> millrace.v1.PinnedUsageRequest
-	26, // 26: millrace.v1.WorkerService.ListVersions:input_type -> millrace.v1.ListVersionsRequest
-	29, // 27: millrace.v1.WorkerService.MarkVersions:input_type -> millrace.v1.MarkVersionsRequest
-	3,  // 28: millrace.v1.WorkerService.RunLoadTask:output_type -> millrace.v1.LoadResult
-	5,  // 29: millrace.v1.WorkerService.LoadLosses:output_type -> millrace.v1.LoadLossesReply
-	8,  // 30: millrace.v1.WorkerService.Drop:output_type -> millrace.v1.DropReply
-	12, // 31: millrace.v1.WorkerService.Cached:output_type -> millrace.v1.CachedReply
-	14, // 32: millrace.v1.WorkerService.CachedUsage:output_type -> millrace.v1.CachedUsageReply
-	17, // 33: millrace.v1.WorkerService.CheckMounts:output_type -> millrace.v1.CheckMountsReply
-	32, // 34: millrace.v1.WorkerService.SegmentSpace:output_type -> millrace.v1.SegmentSpaceReply
-	19, // 35: millrace.v1.WorkerService.Figures:output_type -> millrace.v1.FiguresReply
-	21, // 36: millrace.v1.WorkerService.ApplyRules:output_type -> millrace.v1.ApplyRulesReply
-	23, // 37: millrace.v1.WorkerService.RuleUsage:output_type -> millrace.v1.RuleUsageReply
-	25, // 38: millrace.v1.WorkerService.PinnedUsage:output_type -> millrace.v1.PinnedUsageReply
-	27, // 39: millrace.v1.WorkerService.ListVersions:output_type -> millrace.v1.ListVersionsReply
-	30, // 40: millrace.v1.WorkerService.MarkVersions:output_type -> millrace.v1.MarkVersionsReply
+	0,  // 0: millrace.v2.LoadTask.items:type_name -> millrace.v2.LoadItem
+	2,  // 1: millrace.v2.LoadTask.expected:type_name -> millrace.v2.LoadPlace
+	2,  // 2: millrace.v2.LoadTask.places:type_name -> millrace.v2.LoadPlace
+	6,  // 3: millrace.v2.LoadLossesReply.files:type_name -> millrace.v2.LostFile
+	11, // 4: millrace.v2.CachedFile.blocks:type_name -> millrace.v2.CachedBlock
+	10, // 5: millrace.v2.CachedReply.files:type_name -> millrace.v2.CachedFile
+	16, // 6: millrace.v2.CheckMountsRequest.mounts:type_name -> millrace.v2.MountSample
+	34, // 7: millrace.v2.CheckMountsReply.troubles:type_name -> millrace.v2.UFSTrouble
+	35, // 8: millrace.v2.FiguresReply.tiers:type_name -> millrace.v2.Tier
+	36, // 9: millrace.v2.FiguresReply.counters:type_name -> millrace.v2.Counters
+	34, // 10: millrace.v2.FiguresReply.ufs_troubles:type_name -> millrace.v2.UFSTrouble
+	37, // 11: millrace.v2.ApplyRulesRequest.rules:type_name -> millrace.v2.Rules
+	38, // 12: millrace.v2.RuleUsageReply.rules:type_name -> millrace.v2.RuleStatus
+	28, // 13: millrace.v2.ListVersionsReply.files:type_name -> millrace.v2.FileVersions
+	33, // 14: millrace.v2.SegmentSpaceReply.disks:type_name -> millrace.v2.SegmentSpaceReply.DisksEntry
+	1,  // 15: millrace.v2.WorkerService.RunLoadTask:input_type -> millrace.v2.LoadTask
+	4,  // 16: millrace.v2.WorkerService.LoadLosses:input_type -> millrace.v2.LoadLossesRequest
+	7,  // 17: millrace.v2.WorkerService.Drop:input_type -> millrace.v2.DropRequest
+	9,  // 18: millrace.v2.WorkerService.Cached:input_type -> millrace.v2.CachedRequest
+	13, // 19: millrace.v2.WorkerService.CachedUsage:input_type -> millrace.v2.CachedUsageRequest
+	15, // 20: millrace.v2.WorkerService.CheckMounts:input_type -> millrace.v2.CheckMountsRequest
+	31, // 21: millrace.v2.WorkerService.SegmentSpace:input_type -> millrace.v2.SegmentSpaceRequest
+	18, // 22: millrace.v2.WorkerService.Figures:input_type -> millrace.v2.FiguresRequest
+	20, // 23: millrace.v2.WorkerService.ApplyRules:input_type -> millrace.v2.ApplyRulesRequest
+	22, // 24: millrace.v2.WorkerService.RuleUsage:input_type -> millrace.v2.RuleUsageRequest
+	24, // 25: millrace.v2.WorkerService.PinnedUsage:input_type -> millrace.v2.PinnedUsageRequest
+	26, // 26: millrace.v2.WorkerService.ListVersions:input_type -> millrace.v2.ListVersionsRequest
+	29, // 27: millrace.v2.WorkerService.MarkVersions:input_type -> millrace.v2.MarkVersionsRequest
+	3,  // 28: millrace.v2.WorkerService.RunLoadTask:output_type -> millrace.v2.LoadResult
+	5,  // 29: millrace.v2.WorkerService.LoadLosses:output_type -> millrace.v2.LoadLossesReply
+	8,  // 30: millrace.v2.WorkerService.Drop:output_type -> millrace.v2.DropReply
+	12, // 31: millrace.v2.WorkerService.Cached:output_type -> millrace.v2.CachedReply
+	14, // 32: millrace.v2.WorkerService.CachedUsage:output_type -> millrace.v2.CachedUsageReply
+	17, // 33: millrace.v2.WorkerService.CheckMounts:output_type -> millrace.v2.CheckMountsReply
+	32, // 34: millrace.v2.WorkerService.SegmentSpace:output_type -> millrace.v2.SegmentSpaceReply
+	19, // 35: millrace.v2.WorkerService.Figures:output_type -> millrace.v2.FiguresReply
+	21, // 36: millrace.v2.WorkerService.ApplyRules:output_type -> millrace.v2.ApplyRulesReply
+	23, // 37: millrace.v2.WorkerService.RuleUsage:output_type -> millrace.v2.RuleUsageReply
+	25, // 38: millrace.v2.WorkerService.PinnedUsage:output_type -> millrace.v2.PinnedUsageReply
+	27, // 39: millrace.v2.WorkerService.ListVersions:output_type -> millrace.v2.ListVersionsReply
+	30, // 40: millrace.v2.WorkerService.MarkVersions:output_type -> millrace.v2.MarkVersionsReply
 	28, // [28:41] is the sub-list for method output_type
 	15, // [15:28] is the sub-list for method input_type
 	15, // [15:15] is the sub-list for extension type_name

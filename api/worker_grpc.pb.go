@@ -19,19 +19,19 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	WorkerService_RunLoadTask_FullMethodName  = "/millrace.v1.WorkerService/RunLoadTask"
-	WorkerService_LoadLosses_FullMethodName   = "/millrace.v1.WorkerService/LoadLosses"
-	WorkerService_Drop_FullMethodName         = "/millrace.v1.WorkerService/Drop"
-	WorkerService_Cached_FullMethodName       = "/millrace.v1.WorkerService/Cached"
-	WorkerService_CachedUsage_FullMethodName  = "/millrace.v1.WorkerService/CachedUsage"
-	WorkerService_CheckMounts_FullMethodName  = "/millrace.v1.WorkerService/CheckMounts"
-	WorkerService_SegmentSpace_FullMethodName = "/millrace.v1.WorkerService/SegmentSpace"
-	WorkerService_Figures_FullMethodName      = "/millrace.v1.WorkerService/Figures"
-	WorkerService_ApplyRules_FullMethodName   = "/millrace.v1.WorkerService/ApplyRules"
-	WorkerService_RuleUsage_FullMethodName    = "/millrace.v1.WorkerService/RuleUsage"
-	WorkerService_PinnedUsage_FullMethodName  = "/millrace.v1.WorkerService/PinnedUsage"
-	WorkerService_ListVersions_FullMethodName = "/millrace.v1.WorkerService/ListVersions"
-	WorkerService_MarkVersions_FullMethodName = "/millrace.v1.WorkerService/MarkVersions"
+	WorkerService_RunLoadTask_FullMethodName  = "/millrace.v2.WorkerService/RunLoadTask"
+	WorkerService_LoadLosses_FullMethodName   = "/millrace.v2.WorkerService/LoadLosses"
+	WorkerService_Drop_FullMethodName         = "/millrace.v2.WorkerService/Drop"
+	WorkerService_Cached_FullMethodName       = "/millrace.v2.WorkerService/Cached"
+	WorkerService_CachedUsage_FullMethodName  = "/millrace.v2.WorkerService/CachedUsage"
+	WorkerService_CheckMounts_FullMethodName  = "/millrace.v2.WorkerService/CheckMounts"
+	WorkerService_SegmentSpace_FullMethodName = "/millrace.v2.WorkerService/SegmentSpace"
+	WorkerService_Figures_FullMethodName      = "/millrace.v2.WorkerService/Figures"
+	WorkerService_ApplyRules_FullMethodName   = "/millrace.v2.WorkerService/ApplyRules"
+	WorkerService_RuleUsage_FullMethodName    = "/millrace.v2.WorkerService/RuleUsage"
+	WorkerService_PinnedUsage_FullMethodName  = "/millrace.v2.WorkerService/PinnedUsage"
+	WorkerService_ListVersions_FullMethodName = "/millrace.v2.WorkerService/ListVersions"
+	WorkerService_MarkVersions_FullMethodName = "/millrace.v2.WorkerService/MarkVersions"
 )
 
 // WorkerServiceClient is the client API for WorkerService service.
@@ -554,7 +554,7 @@ func _WorkerService_MarkVersions_Handler(srv interface{}, ctx context.Context, d
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
 var WorkerService_ServiceDesc = grpc.ServiceDesc{
-	ServiceName: "millrace.v1.WorkerService",
+	ServiceName: "millrace.v2.WorkerService",
 	HandlerType: (*WorkerServiceServer)(nil),
 	Methods: []grpc.MethodDesc{
 		{

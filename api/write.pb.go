@@ -471,7 +471,7 @@ type OpenWriteReply struct {
 	ValidMs       int64                  `protobuf:"varint,2,opt,name=valid_ms,json=validMs,proto3" json:"valid_ms,omitempty"`
 	MountId       uint64                 `protobuf:"varint,3,opt,name=mount_id,json=mountId,proto3" json:"mount_id,omitempty"` // of the under-store that the path is in
 	TreeTag       []byte                 `protobuf:"bytes,4,opt,name=tree_tag,json=treeTag,proto3" json:"tree_tag,omitempty"`  // with through: the tag by which the cluster shows the version of entry, if it is another
-	Recording     bool                   `protobuf:"varint,5,opt,name=recording,proto3" json:"recording,omitempty"`            // as in DraftReply, and the path is in a tree
+	InTree        bool                   `protobuf:"varint,5,opt,name=in_tree,json=inTree,proto3" json:"in_tree,omitempty"`    // the path is in one, so the masters record its commits by their refs
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -534,9 +534,9 @@ func (x *OpenWriteReply) GetTreeTag() []byte {
 	return nil
 }
 
-func (x *OpenWriteReply) GetRecording() bool {
+func (x *OpenWriteReply) GetInTree() bool {
 	if x != nil {
-		return x.Recording
+		return x.InTree
 	}
 	return false
 }
@@ -633,7 +633,7 @@ func (*UnreserveReply) Descriptor() ([]byte, []int) {
 type EditRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"` // random letters and digits, the same in each repetition
-	Op            EditOp                 `protobuf:"varint,2,opt,name=op,proto3,enum=millrace.v1.EditOp" json:"op,omitempty"`
+	Op            EditOp                 `protobuf:"varint,2,opt,name=op,proto3,enum=millrace.v2.EditOp" json:"op,omitempty"`
 	Path          []byte                 `protobuf:"bytes,3,opt,name=path,proto3" json:"path,omitempty"`
 	To            []byte                 `protobuf:"bytes,4,opt,name=to,proto3" json:"to,omitempty"` // the new name, or the target of a link
 	IfVersion     []byte                 `protobuf:"bytes,5,opt,name=if_version,json=ifVersion,proto3" json:"if_version,omitempty"`
@@ -1188,14 +1188,14 @@ var File_write_proto protoreflect.FileDescriptor
 
 const file_write_proto_rawDesc = "" +
 	"\n" +
-	"\vwrite.proto\x12\vmillrace.v1\x1a\fcommon.proto\"\x8d\x01\n" +
+	"\vwrite.proto\x12\vmillrace.v2\x1a\fcommon.proto\"\x8d\x01\n" +
 	"\x15AuthorizeDraftRequest\x12\x18\n" +
 	"\aaccount\x18\x01 \x01(\tR\aaccount\x12\x12\n" +
 	"\x04path\x18\x02 \x01(\fR\x04path\x12\x19\n" +
 	"\bhas_base\x18\x03 \x01(\bR\ahasBase\x12+\n" +
-	"\x04attr\x18\x04 \x01(\v2\x17.millrace.v1.AttrChangeR\x04attr\"B\n" +
+	"\x04attr\x18\x04 \x01(\v2\x17.millrace.v2.AttrChangeR\x04attr\"B\n" +
 	"\x13AuthorizeDraftReply\x12+\n" +
-	"\x04attr\x18\x01 \x01(\v2\x17.millrace.v1.AttrChangeR\x04attr\"J\n" +
+	"\x04attr\x18\x01 \x01(\v2\x17.millrace.v2.AttrChangeR\x04attr\"J\n" +
 	"\x10CommittedRequest\x12\x14\n" +
 	"\x05paths\x18\x01 \x03(\fR\x05paths\x12 \n" +
 	"\vsubscribers\x18\x02 \x03(\tR\vsubscribers\"$\n" +
@@ -1214,20 +1214,20 @@ const file_write_proto_rawDesc = "" +
 	"\n" +
 	"seen_index\x18\x04 \x01(\x04R\tseenIndex\x12\x18\n" +
 	"\athrough\x18\x05 \x01(\bR\athrough\x12\x12\n" +
-	"\x04user\x18\x06 \x01(\tR\x04user\"\xa9\x01\n" +
+	"\x04user\x18\x06 \x01(\tR\x04user\"\xa4\x01\n" +
 	"\x0eOpenWriteReply\x12(\n" +
-	"\x05entry\x18\x01 \x01(\v2\x12.millrace.v1.EntryR\x05entry\x12\x19\n" +
+	"\x05entry\x18\x01 \x01(\v2\x12.millrace.v2.EntryR\x05entry\x12\x19\n" +
 	"\bvalid_ms\x18\x02 \x01(\x03R\avalidMs\x12\x19\n" +
 	"\bmount_id\x18\x03 \x01(\x04R\amountId\x12\x19\n" +
-	"\btree_tag\x18\x04 \x01(\fR\atreeTag\x12\x1c\n" +
-	"\trecording\x18\x05 \x01(\bR\trecording\">\n" +
+	"\btree_tag\x18\x04 \x01(\fR\atreeTag\x12\x17\n" +
+	"\ain_tree\x18\x05 \x01(\bR\x06inTree\">\n" +
 	"\x10UnreserveRequest\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\fR\x04path\x12\x16\n" +
 	"\x06holder\x18\x02 \x01(\tR\x06holder\"\x10\n" +
 	"\x0eUnreserveReply\"\xca\x03\n" +
 	"\vEditRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12#\n" +
-	"\x02op\x18\x02 \x01(\x0e2\x13.millrace.v1.EditOpR\x02op\x12\x12\n" +
+	"\x02op\x18\x02 \x01(\x0e2\x13.millrace.v2.EditOpR\x02op\x12\x12\n" +
 	"\x04path\x18\x03 \x01(\fR\x04path\x12\x0e\n" +
 	"\x02to\x18\x04 \x01(\fR\x02to\x12\x1d\n" +
 	"\n" +
@@ -1238,8 +1238,8 @@ const file_write_proto_rawDesc = "" +
 	"no_replace\x18\b \x01(\bR\tnoReplace\x12\x18\n" +
 	"\aparents\x18\t \x01(\bR\aparents\x12+\n" +
 	"\x04attr\x18\n" +
-	" \x01(\v2\x17.millrace.v1.AttrChangeR\x04attr\x12,\n" +
-	"\x05found\x18\v \x01(\v2\x16.millrace.v1.EditFoundR\x05found\x12\x1d\n" +
+	" \x01(\v2\x17.millrace.v2.AttrChangeR\x04attr\x12,\n" +
+	"\x05found\x18\v \x01(\v2\x16.millrace.v2.EditFoundR\x05found\x12\x1d\n" +
 	"\n" +
 	"seen_index\x18\f \x01(\x04R\tseenIndex\x12\x16\n" +
 	"\x06cached\x18\r \x01(\bR\x06cached\x12\x1e\n" +
@@ -1255,12 +1255,12 @@ const file_write_proto_rawDesc = "" +
 	"\bmtime_ns\x18\x04 \x01(\x03R\amtimeNs\x12\x16\n" +
 	"\x06cached\x18\x05 \x01(\bR\x06cached\"~\n" +
 	"\tEditReply\x12,\n" +
-	"\x05found\x18\x01 \x01(\v2\x16.millrace.v1.EditFoundR\x05found\x12(\n" +
-	"\x05entry\x18\x02 \x01(\v2\x12.millrace.v1.EntryR\x05entry\x12\x19\n" +
+	"\x05found\x18\x01 \x01(\v2\x16.millrace.v2.EditFoundR\x05found\x12(\n" +
+	"\x05entry\x18\x02 \x01(\v2\x12.millrace.v2.EntryR\x05entry\x12\x19\n" +
 	"\bvalid_ms\x18\x03 \x01(\x03R\avalidMs\"\x96\x01\n" +
 	"\x12RemoveFilesRequest\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\fR\x04path\x12-\n" +
-	"\x05files\x18\x02 \x03(\v2\x17.millrace.v1.ListedFileR\x05files\x12\x1d\n" +
+	"\x05files\x18\x02 \x03(\v2\x17.millrace.v2.ListedFileR\x05files\x12\x1d\n" +
 	"\n" +
 	"seen_index\x18\x03 \x01(\x04R\tseenIndex\x12\x1e\n" +
 	"\n" +
@@ -1275,7 +1275,7 @@ const file_write_proto_rawDesc = "" +
 	"\rXattrsRequest\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\fR\x04path\"9\n" +
 	"\vXattrsReply\x12*\n" +
-	"\x06xattrs\x18\x01 \x03(\v2\x12.millrace.v1.XattrR\x06xattrs*\x9b\x01\n" +
+	"\x06xattrs\x18\x01 \x03(\v2\x12.millrace.v2.XattrR\x06xattrs*\x9b\x01\n" +
 	"\x06EditOp\x12\x17\n" +
 	"\x13EDIT_OP_UNSPECIFIED\x10\x00\x12\x12\n" +
 	"\x0eEDIT_OP_REMOVE\x10\x01\x12\x12\n" +
@@ -1285,15 +1285,15 @@ const file_write_proto_rawDesc = "" +
 	"\x0fEDIT_OP_SYMLINK\x10\x05\x12\x12\n" +
 	"\x0eEDIT_OP_CREATE\x10\x062\x99\x05\n" +
 	"\fWriteService\x12G\n" +
-	"\tCommitted\x12\x1d.millrace.v1.CommittedRequest\x1a\x1b.millrace.v1.CommittedReply\x12P\n" +
-	"\fAwaitHolders\x12 .millrace.v1.AwaitHoldersRequest\x1a\x1e.millrace.v1.AwaitHoldersReply\x12G\n" +
-	"\tOpenWrite\x12\x1d.millrace.v1.OpenWriteRequest\x1a\x1b.millrace.v1.OpenWriteReply\x12G\n" +
-	"\tUnreserve\x12\x1d.millrace.v1.UnreserveRequest\x1a\x1b.millrace.v1.UnreserveReply\x12<\n" +
-	"\x04Edit\x12\x18.millrace.v1.EditRequest\x1a\x16.millrace.v1.EditReply(\x010\x01\x12M\n" +
-	"\vRemoveFiles\x12\x1f.millrace.v1.RemoveFilesRequest\x1a\x1d.millrace.v1.RemoveFilesReply\x12>\n" +
-	"\x06Xattrs\x12\x1a.millrace.v1.XattrsRequest\x1a\x18.millrace.v1.XattrsReply\x127\n" +
-	"\aForward\x12\x16.millrace.v1.S3Request\x1a\x14.millrace.v1.S3Reply\x12V\n" +
-	"\x0eAuthorizeDraft\x12\".millrace.v1.AuthorizeDraftRequest\x1a .millrace.v1.AuthorizeDraftReplyB\x0eZ\fmillrace/apib\x06proto3"
+	"\tCommitted\x12\x1d.millrace.v2.CommittedRequest\x1a\x1b.millrace.v2.CommittedReply\x12P\n" +
+	"\fAwaitHolders\x12 .millrace.v2.AwaitHoldersRequest\x1a\x1e.millrace.v2.AwaitHoldersReply\x12G\n" +
+	"\tOpenWrite\x12\x1d.millrace.v2.OpenWriteRequest\x1a\x1b.millrace.v2.OpenWriteReply\x12G\n" +
+	"\tUnreserve\x12\x1d.millrace.v2.UnreserveRequest\x1a\x1b.millrace.v2.UnreserveReply\x12<\n" +
+	"\x04Edit\x12\x18.millrace.v2.EditRequest\x1a\x16.millrace.v2.EditReply(\x010\x01\x12M\n" +
+	"\vRemoveFiles\x12\x1f.millrace.v2.RemoveFilesRequest\x1a\x1d.millrace.v2.RemoveFilesReply\x12>\n" +
+	"\x06Xattrs\x12\x1a.millrace.v2.XattrsRequest\x1a\x18.millrace.v2.XattrsReply\x127\n" +
+	"\aForward\x12\x16.millrace.v2.S3Request\x1a\x14.millrace.v2.S3Reply\x12V\n" +
+	"\x0eAuthorizeDraft\x12\".millrace.v2.AuthorizeDraftRequest\x1a .millrace.v2.AuthorizeDraftReplyB\x0eZ\fmillrace/apib\x06proto3"
 
 var (
 	file_write_proto_rawDescOnce sync.Once
@@ -1310,60 +1310,60 @@ func file_write_proto_rawDescGZIP() []byte {
 var file_write_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
 var file_write_proto_msgTypes = make([]protoimpl.MessageInfo, 18)
 var file_write_proto_goTypes = []any{
-	(EditOp)(0),                   // 0: millrace.v1.EditOp
-	(*AuthorizeDraftRequest)(nil), // 1: millrace.v1.AuthorizeDraftRequest
-	(*AuthorizeDraftReply)(nil),   // 2: millrace.v1.AuthorizeDraftReply
-	(*CommittedRequest)(nil),      // 3: millrace.v1.CommittedRequest
-	(*CommittedReply)(nil),        // 4: millrace.v1.CommittedReply
-	(*AwaitHoldersRequest)(nil),   // 5: millrace.v1.AwaitHoldersRequest
-	(*AwaitHoldersReply)(nil),     // 6: millrace.v1.AwaitHoldersReply
-	(*OpenWriteRequest)(nil),      // 7: millrace.v1.OpenWriteRequest
-	(*OpenWriteReply)(nil),        // 8: millrace.v1.OpenWriteReply
-	(*UnreserveRequest)(nil),      // 9: millrace.v1.UnreserveRequest
-	(*UnreserveReply)(nil),        // 10: millrace.v1.UnreserveReply
-	(*EditRequest)(nil),           // 11: millrace.v1.EditRequest
-	(*EditFound)(nil),             // 12: millrace.v1.EditFound
-	(*EditReply)(nil),             // 13: millrace.v1.EditReply
-	(*RemoveFilesRequest)(nil),    // 14: millrace.v1.RemoveFilesRequest
-	(*ListedFile)(nil),            // 15: millrace.v1.ListedFile
-	(*RemoveFilesReply)(nil),      // 16: millrace.v1.RemoveFilesReply
-	(*XattrsRequest)(nil),         // 17: millrace.v1.XattrsRequest
-	(*XattrsReply)(nil),           // 18: millrace.v1.XattrsReply
-	(*AttrChange)(nil),            // 19: millrace.v1.AttrChange
-	(*Entry)(nil),                 // 20: millrace.v1.Entry
-	(*Xattr)(nil),                 // 21: millrace.v1.Xattr
-	(*S3Request)(nil),             // 22: millrace.v1.S3Request
-	(*S3Reply)(nil),               // 23: millrace.v1.S3Reply
+	(EditOp)(0),                   // 0: millrace.v2.EditOp
+	(*AuthorizeDraftRequest)(nil), // 1: millrace.v2.AuthorizeDraftRequest
+	(*AuthorizeDraftReply)(nil),   // 2: millrace.v2.AuthorizeDraftReply
+	(*CommittedRequest)(nil),      // 3: millrace.v2.CommittedRequest
+	(*CommittedReply)(nil),        // 4: millrace.v2.CommittedReply
+	(*AwaitHoldersRequest)(nil),   // 5: millrace.v2.AwaitHoldersRequest
+	(*AwaitHoldersReply)(nil),     // 6: millrace.v2.AwaitHoldersReply
+	(*OpenWriteRequest)(nil),      // 7: millrace.v2.OpenWriteRequest
+	(*OpenWriteReply)(nil),        // 8: millrace.v2.OpenWriteReply
+	(*UnreserveRequest)(nil),      // 9: millrace.v2.UnreserveRequest
+	(*UnreserveReply)(nil),        // 10: millrace.v2.UnreserveReply
+	(*EditRequest)(nil),           // 11: millrace.v2.EditRequest
+	(*EditFound)(nil),             // 12: millrace.v2.EditFound
+	(*EditReply)(nil),             // 13: millrace.v2.EditReply
+	(*RemoveFilesRequest)(nil),    // 14: millrace.v2.RemoveFilesRequest
+	(*ListedFile)(nil),            // 15: millrace.v2.ListedFile
+	(*RemoveFilesReply)(nil),      // 16: millrace.v2.RemoveFilesReply
+	(*XattrsRequest)(nil),         // 17: millrace.v2.XattrsRequest
+	(*XattrsReply)(nil),           // 18: millrace.v2.XattrsReply
+	(*AttrChange)(nil),            // 19: millrace.v2.AttrChange
+	(*Entry)(nil),                 // 20: millrace.v2.Entry
+	(*Xattr)(nil),                 // 21: millrace.v2.Xattr
+	(*S3Request)(nil),             // 22: millrace.v2.S3Request
+	(*S3Reply)(nil),               // 23: millrace.v2.S3Reply
 }
 var file_write_proto_depIdxs = []int32{
-	19, // 0: millrace.v1.AuthorizeDraftRequest.attr:type_name -> millrace.v1.AttrChange
-	19, // 1: millrace.v1.AuthorizeDraftReply.attr:type_name -> millrace.v1.AttrChange
-	20, // 2: millrace.v1.OpenWriteReply.entry:type_name -> millrace.v1.Entry
-	0,  // 3: millrace.v1.EditRequest.op:type_name -> millrace.v1.EditOp
-	19, // 4: millrace.v1.EditRequest.attr:type_name -> millrace.v1.AttrChange
-	12, // 5: millrace.v1.EditRequest.found:type_name -> millrace.v1.EditFound
-	12, // 6: millrace.v1.EditReply.found:type_name -> millrace.v1.EditFound
-	20, // 7: millrace.v1.EditReply.entry:type_name -> millrace.v1.Entry
-	15, // 8: millrace.v1.RemoveFilesRequest.files:type_name -> millrace.v1.ListedFile
-	21, // 9: millrace.v1.XattrsReply.xattrs:type_name -> millrace.v1.Xattr
-	3,  // 10: millrace.v1.WriteService.Committed:input_type -> millrace.v1.CommittedRequest
-	5,  // 11: millrace.v1.WriteService.AwaitHolders:input_type -> millrace.v1.AwaitHoldersRequest
-	7,  // 12: millrace.v1.WriteService.OpenWrite:input_type -> millrace.v1.OpenWriteRequest
-	9,  // 13: millrace.v1.WriteService.Unreserve:input_type -> millrace.v1.UnreserveRequest
-	11, // 14: millrace.v1.WriteService.Edit:input_type -> millrace.v1.EditRequest
-	14, // 15: millrace.v1.WriteService.RemoveFiles:input_type -> millrace.v1.RemoveFilesRequest
-	17, // 16: millrace.v1.WriteService.Xattrs:input_type -> millrace.v1.XattrsRequest
-	22, // 17: millrace.v1.WriteService.Forward:input_type -> millrace.v1.S3Request
-	1,  // 18: millrace.v1.WriteService.AuthorizeDraft:input_type -> millrace.v1.AuthorizeDraftRequest
-	4,  // 19: millrace.v1.WriteService.Committed:output_type -> millrace.v1.CommittedReply
-	6,  // 20: millrace.v1.WriteService.AwaitHolders:output_type -> millrace.v1.AwaitHoldersReply
-	8,  // 21: millrace.v1.WriteService.OpenWrite:output_type -> millrace.v1.OpenWriteReply
-	10, // 22: millrace.v1.WriteService.Unreserve:output_type -> millrace.v1.UnreserveReply
-	13, // 23: millrace.v1.WriteService.Edit:output_type -> millrace.v1.EditReply
-	16, // 24: millrace.v1.WriteService.RemoveFiles:output_type -> millrace.v1.RemoveFilesReply
-	18, // 25: millrace.v1.WriteService.Xattrs:output_type -> millrace.v1.XattrsReply
-	23, // 26: millrace.v1.WriteService.Forward:output_type -> millrace.v1.S3Reply
-	2,  // 27: millrace.v1.WriteService.AuthorizeDraft:output_type -> millrace.v1.AuthorizeDraftReply
+	19, // 0: millrace.v2.AuthorizeDraftRequest.attr:type_name -> millrace.v2.AttrChange
+	19, // 1: millrace.v2.AuthorizeDraftReply.attr:type_name -> millrace.v2.AttrChange
+	20, // 2: millrace.v2.OpenWriteReply.entry:type_name -> millrace.v2.Entry
+	0,  // 3: millrace.v2.EditRequest.op:type_name -> millrace.v2.EditOp
+	19, // 4: millrace.v2.EditRequest.attr:type_name -> millrace.v2.AttrChange
+	12, // 5: millrace.v2.EditRequest.found:type_name -> millrace.v2.EditFound
+	12, // 6: millrace.v2.EditReply.found:type_name -> millrace.v2.EditFound
+	20, // 7: millrace.v2.EditReply.entry:type_name -> millrace.v2.Entry
+	15, // 8: millrace.v2.RemoveFilesRequest.files:type_name -> millrace.v2.ListedFile
+	21, // 9: millrace.v2.XattrsReply.xattrs:type_name -> millrace.v2.Xattr
+	3,  // 10: millrace.v2.WriteService.Committed:input_type -> millrace.v2.CommittedRequest
+	5,  // 11: millrace.v2.WriteService.AwaitHolders:input_type -> millrace.v2.AwaitHoldersRequest
+	7,  // 12: millrace.v2.WriteService.OpenWrite:input_type -> millrace.v2.OpenWriteRequest
+	9,  // 13: millrace.v2.WriteService.Unreserve:input_type -> millrace.v2.UnreserveRequest
+	11, // 14: millrace.v2.WriteService.Edit:input_type -> millrace.v2.EditRequest
+	14, // 15: millrace.v2.WriteService.RemoveFiles:input_type -> millrace.v2.RemoveFilesRequest
+	17, // 16: millrace.v2.WriteService.Xattrs:input_type -> millrace.v2.XattrsRequest
+	22, // 17: millrace.v2.WriteService.Forward:input_type -> millrace.v2.S3Request
+	1,  // 18: millrace.v2.WriteService.AuthorizeDraft:input_type -> millrace.v2.AuthorizeDraftRequest
+	4,  // 19: millrace.v2.WriteService.Committed:output_type -> millrace.v2.CommittedReply
+	6,  // 20: millrace.v2.WriteService.AwaitHolders:output_type -> millrace.v2.AwaitHoldersReply
+	8,  // 21: millrace.v2.WriteService.OpenWrite:output_type -> millrace.v2.OpenWriteReply
+	10, // 22: millrace.v2.WriteService.Unreserve:output_type -> millrace.v2.UnreserveReply
+	13, // 23: millrace.v2.WriteService.Edit:output_type -> millrace.v2.EditReply
+	16, // 24: millrace.v2.WriteService.RemoveFiles:output_type -> millrace.v2.RemoveFilesReply
+	18, // 25: millrace.v2.WriteService.Xattrs:output_type -> millrace.v2.XattrsReply
+	23, // 26: millrace.v2.WriteService.Forward:output_type -> millrace.v2.S3Reply
+	2,  // 27: millrace.v2.WriteService.AuthorizeDraft:output_type -> millrace.v2.AuthorizeDraftReply
 	19, // [19:28] is the sub-list for method output_type
 	10, // [10:19] is the sub-list for method input_type
 	10, // [10:10] is the sub-list for extension type_name

@@ -19,15 +19,15 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	WriteService_Committed_FullMethodName      = "/millrace.v1.WriteService/Committed"
-	WriteService_AwaitHolders_FullMethodName   = "/millrace.v1.WriteService/AwaitHolders"
-	WriteService_OpenWrite_FullMethodName      = "/millrace.v1.WriteService/OpenWrite"
-	WriteService_Unreserve_FullMethodName      = "/millrace.v1.WriteService/Unreserve"
-	WriteService_Edit_FullMethodName           = "/millrace.v1.WriteService/Edit"
-	WriteService_RemoveFiles_FullMethodName    = "/millrace.v1.WriteService/RemoveFiles"
-	WriteService_Xattrs_FullMethodName         = "/millrace.v1.WriteService/Xattrs"
-	WriteService_Forward_FullMethodName        = "/millrace.v1.WriteService/Forward"
-	WriteService_AuthorizeDraft_FullMethodName = "/millrace.v1.WriteService/AuthorizeDraft"
+	WriteService_Committed_FullMethodName      = "/millrace.v2.WriteService/Committed"
+	WriteService_AwaitHolders_FullMethodName   = "/millrace.v2.WriteService/AwaitHolders"
+	WriteService_OpenWrite_FullMethodName      = "/millrace.v2.WriteService/OpenWrite"
+	WriteService_Unreserve_FullMethodName      = "/millrace.v2.WriteService/Unreserve"
+	WriteService_Edit_FullMethodName           = "/millrace.v2.WriteService/Edit"
+	WriteService_RemoveFiles_FullMethodName    = "/millrace.v2.WriteService/RemoveFiles"
+	WriteService_Xattrs_FullMethodName         = "/millrace.v2.WriteService/Xattrs"
+	WriteService_Forward_FullMethodName        = "/millrace.v2.WriteService/Forward"
+	WriteService_AuthorizeDraft_FullMethodName = "/millrace.v2.WriteService/AuthorizeDraft"
 )
 
 // WriteServiceClient is the client API for WriteService service.
@@ -408,7 +408,7 @@ func _WriteService_AuthorizeDraft_Handler(srv interface{}, ctx context.Context, 
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
 var WriteService_ServiceDesc = grpc.ServiceDesc{
-	ServiceName: "millrace.v1.WriteService",
+	ServiceName: "millrace.v2.WriteService",
 	HandlerType: (*WriteServiceServer)(nil),
 	Methods: []grpc.MethodDesc{
 		{

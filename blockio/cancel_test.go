@@ -12,6 +12,7 @@ import (
 
 	"millrace/block"
 	"millrace/internal/errs"
+	"millrace/internal/protocol"
 )
 
 // A caller that gave up has its buffer back at once, while the server goes on
@@ -314,7 +315,7 @@ func greet(nc net.Conn) error {
 	if _, err := readClientHello(nc); err != nil {
 		return err
 	}
-	h := serverHello{Version: 1, MaxRequests: 64, MaxHandles: 10, MaxRead: MaxReadLength}
+	h := serverHello{Version: protocol.Number, MaxRequests: 64, MaxHandles: 10, MaxRead: MaxReadLength}
 	_, err := nc.Write(encodeServerHello(&h))
 	return err
 }

@@ -3,7 +3,6 @@ package blockio
 import (
 	"context"
 	"errors"
-	"fmt"
 	"math"
 	"net"
 	"sync"
@@ -11,6 +10,7 @@ import (
 	"time"
 
 	"millrace/internal/errs"
+	"millrace/internal/protocol"
 	"millrace/internal/security"
 )
 
@@ -56,7 +56,7 @@ func Dial(ctx context.Context, network, addr string, cfg ClientConfig) (*Conn, e
 	if err != nil {
 		_ = nc.Close() // the handshake's error says more
 		kind := dialKind(ctx)
-		if refusal, ok := errors.AsType[*errs.Error](err); ok {
+		if refusal, ok := errors.AsType[*errs.Error](err); ok && refusal.Kind != errs.Incompatible { // another worker may serve instead
 			kind = refusal.Kind
 		}
 		return nil, errs.E(kind, "shake hands with", addr, err)
@@ -71,7 +71,7 @@ func Dial(ctx context.Context, network, addr string, cfg ClientConfig) (*Conn, e
 // *errs.Error of the server's kind; other errors have no kind.
 func shakeHands(ctx context.Context, nc net.Conn, cfg ClientConfig) (Hello, error) {
 	stop := context.AfterFunc(ctx, func() { _ = nc.SetDeadline(time.Unix(1, 0)) })
-	hello := clientHello{Least: Version, Most: Version, Features: ourFeatures, BootID: cfg.BootID, WorkerID: cfg.WorkerID, Token: cfg.Token}
+	hello := clientHello{Version: protocol.Number, Features: ourFeatures, BootID: cfg.BootID, WorkerID: cfg.WorkerID, Token: cfg.Token}
 	if !security.Private(nc) {
 		hello.Token, hello.Features = nil, hello.Features&^FeaturePass
 	}
@@ -84,10 +84,10 @@ func shakeHands(ctx context.Context, nc net.Conn, cfg ClientConfig) (Hello, erro
 	switch {
 	case err != nil:
 		return Hello{}, noEOF(err)
+	case answer.Version != protocol.Number:
+		return Hello{}, protocol.Check(protocol.Own(), protocol.Peer{Number: int(answer.Version)})
 	case answer.Failed:
 		return Hello{}, errs.E(answer.Kind, "", "", errors.New(answer.Text))
-	case answer.Version != Version:
-		return Hello{}, fmt.Errorf("%w: the server chose version %d", errProtocol, answer.Version)
 	case !inTime: // the deadline is set, or will be
 		return Hello{}, ctx.Err()
 	}

@@ -20,6 +20,7 @@ import (
 
 	"millrace/internal/errs"
 	"millrace/internal/must"
+	"millrace/internal/protocol"
 	"millrace/internal/size"
 )
 
@@ -274,7 +275,7 @@ func TestDescriptorsFromClient(t *testing.T) {
 	}
 	defer nc.Close()
 	local := nc.(*net.UnixConn)
-	passing(t, local, encodeClientHello(&clientHello{Least: 1, Most: 1, Features: ourFeatures}), disk, disk)
+	passing(t, local, encodeClientHello(&clientHello{Version: protocol.Number, Features: ourFeatures}), disk, disk)
 	if _, err := readServerHello(nc); err != nil {
 		t.Fatal(err)
 	}

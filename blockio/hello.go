@@ -10,26 +10,18 @@ import (
 	"millrace/internal/security"
 )
 
-// Version is the version of the protocol that this package speaks.
-const Version = 1
-
-// Features that a peer may offer, for ops that are optional.
+// Features that a connection may have. They depend on its transport, its caller, and what the server is given.
 const (
-	FeatureReadV    uint64 = 1 << 0  // Conn.ReadV
-	FeatureOpenRead uint64 = 1 << 1  // Conn.OpenRead
-	FeatureFD       uint64 = 1 << 2  // Conn.Descriptor; on Unix sockets alone
+	FeatureFD       uint64 = 1 << 2  // descriptors, and Conn.ReadInPlace; on Unix sockets alone
 	FeatureTouch    uint64 = 1 << 3  // Conn.Touch
 	FeatureWrite    uint64 = 1 << 4  // Conn.Write
 	FeatureRecalls  uint64 = 1 << 5  // Conn.Recalls; on Unix sockets alone
-	FeatureInPlace  uint64 = 1 << 6  // Conn.PartialDescriptor and Conn.ReadInPlace; where FeatureFD is
-	FeatureOpenFD   uint64 = 1 << 7  // Conn.OpenDescriptors; where FeatureFD is
 	FeaturePass     uint64 = 1 << 8  // Conn.ShowPass; by TLS and on Unix sockets alone
 	FeatureDescribe uint64 = 1 << 9  // Conn.Describe
 	FeaturePrefetch uint64 = 1 << 10 // Conn.Prefetch
 	FeatureRefer    uint64 = 1 << 11 // Conn.Refer
 
-	ourFeatures = FeatureReadV | FeatureOpenRead | FeatureFD | FeatureTouch | FeatureWrite | FeatureRecalls | FeatureInPlace | FeatureOpenFD |
-		FeaturePass | FeatureDescribe | FeaturePrefetch | FeatureRefer
+	ourFeatures = FeatureFD | FeatureTouch | FeatureWrite | FeatureRecalls | FeaturePass | FeatureDescribe | FeaturePrefetch | FeatureRefer
 )
 
 const (
@@ -43,11 +35,11 @@ const (
 
 // clientHello is the first thing on a connection.
 type clientHello struct {
-	Least, Most uint16 // versions that the client speaks
-	Features    uint64
-	BootID      string // of the client's host
-	WorkerID    string // of the client, if it is a worker
-	Token       []byte // a pass; may be empty
+	Version  uint16 // its protocol number
+	Features uint64
+	BootID   string // of the client's host
+	WorkerID string // of the client, if it is a worker
+	Token    []byte // a pass; may be empty
 }
 
 // Hello is what a server says about itself in the handshake.
@@ -73,8 +65,8 @@ type serverHello struct {
 func encodeClientHello(h *clientHello) []byte {
 	le := binary.LittleEndian
 	b := append(make([]byte, 0, 256), magic...)
-	b = le.AppendUint16(b, h.Least)
-	b = le.AppendUint16(b, h.Most)
+	b = le.AppendUint16(b, h.Version)
+	b = le.AppendUint16(b, 0)
 	b = le.AppendUint32(b, 0)
 	b = le.AppendUint64(b, h.Features)
 	b = appendText(b, h.BootID)
@@ -143,12 +135,12 @@ func readHello(r io.Reader) (first, second uint16, body []byte, err error) {
 }
 
 func readClientHello(r io.Reader) (clientHello, error) {
-	least, most, b, err := readHello(r)
+	version, _, b, err := readHello(r)
 	if err != nil {
 		return clientHello{}, err
 	}
 	f := fields{b: b}
-	h := clientHello{Least: least, Most: most, Features: f.u64()}
+	h := clientHello{Version: version, Features: f.u64()}
 	h.BootID = string(f.text(maxIDText))
 	h.WorkerID = string(f.text(maxIDText))
 	h.Token = f.text(maxToken)

@@ -45,10 +45,10 @@ func (r *request) place() (bool, error) {
 
 // PartialDescriptor is Descriptor for a file that may be read in place before
 // it is cached whole: ReadInPlace, with the mark that comes with it, tells
-// which bytes are in it; all others are not to be read. Without FeatureInPlace
+// which bytes are in it; all others are not to be read. Without FeatureFD
 // in Hello it is errs.Unsupported.
 func (c *Conn) PartialDescriptor(ctx context.Context, handle uint32) (f *os.File, base int64, mark uint64, err error) {
-	if err := c.offers(FeatureInPlace, "pass a descriptor"); err != nil {
+	if err := c.offers(FeatureFD, "pass a descriptor"); err != nil {
 		return nil, 0, 0, err
 	}
 	return c.askFD(ctx, handle, DescriptorOptions{}, true)
@@ -59,7 +59,7 @@ func (c *Conn) PartialDescriptor(ctx context.Context, handle uint32) (f *os.File
 // that descriptor has them, and stay there for as long as it is open, and p
 // was not filled. Else they are in p.
 func (c *Conn) ReadInPlace(ctx context.Context, handle uint32, p []byte, off int64, mark uint64, o ReadOptions) (inPlace bool, err error) {
-	if err := c.offers(FeatureInPlace, "read"); err != nil {
+	if err := c.offers(FeatureFD, "read"); err != nil {
 		return false, err
 	}
 	length, err := c.lengthOf(handle)

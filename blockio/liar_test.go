@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"millrace/internal/errs"
+	"millrace/internal/protocol"
 )
 
 // allocated returns the bytes that do allocates, in all goroutines.
@@ -32,7 +33,7 @@ const maxLieCost = 2 << 20
 // A client that lies loses its connection, and nobody else notices.
 func TestLyingClient(t *testing.T) {
 	data := pattern(1 << 20)
-	hello := encodeClientHello(&clientHello{Least: 1, Most: 1})
+	hello := encodeClientHello(&clientHello{Version: protocol.Number})
 	broken := func(b []byte, at int) []byte {
 		b = bytes.Clone(b)
 		b[at] ^= 1
@@ -51,7 +52,7 @@ func TestLyingClient(t *testing.T) {
 		{name: "hello of 4 GiB", send: [][]byte{append([]byte(magic), 1, 0, 1, 0, 255, 255, 255, 255)}},
 		{name: "hello with a wrong checksum", send: [][]byte{broken(hello, len(hello)-1)}},
 		{name: "hello with a text of 4 GiB", send: [][]byte{helloWith(append(make([]byte, 8), 255, 255, 255, 255))}},
-		{name: "hello of another version", send: [][]byte{encodeClientHello(&clientHello{Least: 2, Most: 9})}},
+		{name: "hello of another version", send: [][]byte{encodeClientHello(&clientHello{Version: protocol.Unnumbered})}},
 		{name: "truncated hello", send: [][]byte{hello[:20]}, end: true},
 		{name: "header with a wrong checksum", send: [][]byte{hello, open, broken(read, 70-16)}},
 		{name: "unknown op", send: [][]byte{hello, open, raw(func(h *header) { h.Op = 77 })}},

@@ -145,13 +145,13 @@ func (r *request) openOne(t *block.Ticket) (descriptorPayload, error) {
 
 // OpenDescriptors is Descriptor for files that need not be open here, many in
 // one request: it returns an answer for each ticket, in their order. o.Fill is
-// for one alone. Without FeatureOpenFD in Hello all are errs.Unsupported.
+// for one alone. Without FeatureFD in Hello all are errs.Unsupported.
 func (c *Conn) OpenDescriptors(ctx context.Context, tickets []*block.Ticket, o DescriptorOptions) []Passed {
 	all := make([]Passed, 0, len(tickets))
 	for len(tickets) > 0 {
 		payload, n, err := packTickets(tickets)
 		if err == nil {
-			err = c.offers(FeatureOpenFD, "pass a descriptor")
+			err = c.offers(FeatureFD, "pass a descriptor")
 		}
 		if err == nil {
 			var some []Passed

@@ -77,11 +77,8 @@ func (c *Conn) Open(ctx context.Context, t *block.Ticket) (uint32, error) {
 // OpenRead is Open and ReadAt in one round trip, for files that are read with
 // one request: p may not be longer than Hello().MaxRead, and may be empty. It
 // succeeds as a whole or not at all; after an error there is no handle and p
-// is worth nothing. Without FeatureOpenRead in Hello it is errs.Unsupported.
+// is worth nothing.
 func (c *Conn) OpenRead(ctx context.Context, t *block.Ticket, p []byte, off int64, o ReadOptions) (handle uint32, err error) {
-	if err := c.offers(FeatureOpenRead, "open"); err != nil {
-		return 0, err
-	}
 	if off < 0 || int64(len(p)) > t.Length-off || len(p) > c.maxRead() {
 		return 0, errs.E(errs.Invalid, "open", t.Path, fmt.Errorf("%d bytes at %d of a file of %d in one request", len(p), off, t.Length))
 	}
@@ -221,12 +218,8 @@ func (k *call) outcome(addr string) (int, error) {
 // in ReadAt. The ranges may be in any order and overlap in the file, their
 // buffers may not overlap. Up to MaxRanges of them and Hello().MaxRead bytes
 // are one request; more are several, one after the other. The slice is not
-// used after ReadV has returned. Without FeatureReadV in Hello it is
-// errs.Unsupported.
+// used after ReadV has returned.
 func (c *Conn) ReadV(ctx context.Context, handle uint32, ranges []Range, o ReadOptions) (int, error) {
-	if err := c.offers(FeatureReadV, "read"); err != nil {
-		return 0, err
-	}
 	length, err := c.lengthOf(handle)
 	if err != nil {
 		return 0, err

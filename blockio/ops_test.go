@@ -479,13 +479,6 @@ func TestUnsupported(t *testing.T) {
 		if _, err := c.Recalls(t.Context(), 0); !errors.Is(err, errs.Unsupported) {
 			t.Errorf("%s: Recalls: %v", network, err)
 		}
-		c.hello.Features = 0
-		if _, err := c.ReadV(t.Context(), handle, ranges([2]int{0, 1}), ReadOptions{}); !errors.Is(err, errs.Unsupported) {
-			t.Errorf("%s: ReadV: %v", network, err)
-		}
-		if _, err := c.OpenRead(t.Context(), ticketOf("f", 100), nil, 0, ReadOptions{}); !errors.Is(err, errs.Unsupported) {
-			t.Errorf("%s: OpenRead: %v", network, err)
-		}
 	}
 }
 

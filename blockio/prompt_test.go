@@ -14,6 +14,7 @@ import (
 
 	"millrace/block"
 	"millrace/internal/errs"
+	"millrace/internal/protocol"
 )
 
 // promptFile is a testFile that answers at once, unless late is set.
@@ -136,7 +137,7 @@ func waitingFrames(id uint64) []byte {
 // shakeAndOpen is the beginning of a client by hand, with a file as handle 1.
 func shakeAndOpen(t *testing.T, nc net.Conn, length int64) {
 	t.Helper()
-	if _, err := nc.Write(encodeClientHello(&clientHello{Least: Version, Most: Version, Features: ourFeatures})); err != nil {
+	if _, err := nc.Write(encodeClientHello(&clientHello{Version: protocol.Number, Features: ourFeatures})); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := readServerHello(nc); err != nil {

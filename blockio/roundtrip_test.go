@@ -16,6 +16,7 @@ import (
 
 	"millrace/block"
 	"millrace/internal/errs"
+	"millrace/internal/protocol"
 	"millrace/internal/size"
 )
 
@@ -127,12 +128,12 @@ func TestInterleavedReads(t *testing.T) {
 
 func TestHello(t *testing.T) {
 	for network, features := range map[string]uint64{
-		"tcp":  FeatureReadV | FeatureOpenRead | FeatureTouch,
-		"unix": FeatureReadV | FeatureOpenRead | FeatureTouch | FeatureFD | FeatureRecalls | FeatureInPlace | FeatureOpenFD,
+		"tcp":  FeatureTouch,
+		"unix": FeatureTouch | FeatureFD | FeatureRecalls,
 	} {
 		s := startServer(t, network, DefaultServerConfig(), oneFile(&testFile{}))
 		got := s.dial(t).Hello()
-		want := Hello{Version: 1, Features: features, WorkerID: "w1", BootID: "b1", MaxRequests: 256, MaxHandles: 16384, MaxRead: MaxReadLength}
+		want := Hello{Version: protocol.Number, Features: features, WorkerID: "w1", BootID: "b1", MaxRequests: 256, MaxHandles: 16384, MaxRead: MaxReadLength}
 		if got != want {
 			t.Errorf("%s: Hello() = %+v, want %+v", network, got, want)
 		}

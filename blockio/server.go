@@ -14,6 +14,7 @@ import (
 
 	"millrace/internal/errs"
 	"millrace/internal/fairshare"
+	"millrace/internal/protocol"
 	"millrace/internal/wait"
 )
 
@@ -169,7 +170,7 @@ func (s *Server) turnAway(nc net.Conn) {
 // hello is the answer to a client with whom features are shared.
 func (s *Server) hello(features uint64) serverHello {
 	return serverHello{
-		Version: Version, Features: features,
+		Version: protocol.Number, Features: features,
 		WorkerID: s.id.WorkerID, BootID: s.id.BootID,
 		MaxRequests: uint32(s.cfg.MaxRequests),
 		MaxHandles:  uint32(s.cfg.MaxHandles),
@@ -178,7 +179,7 @@ func (s *Server) hello(features uint64) serverHello {
 }
 
 func refusal(kind errs.Kind, text string) serverHello {
-	return serverHello{Version: Version, Failed: true, Kind: kind, Text: text}
+	return serverHello{Version: protocol.Number, Failed: true, Kind: kind, Text: text}
 }
 
 // peerName names the other side in the log; a Unix socket's peer has no name.

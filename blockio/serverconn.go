@@ -16,6 +16,7 @@ import (
 	"millrace/block"
 	"millrace/internal/errs"
 	"millrace/internal/peercred"
+	"millrace/internal/protocol"
 	"millrace/internal/security"
 )
 
@@ -132,9 +133,10 @@ func (c *serverConn) handshake(ctx context.Context) error {
 	}
 	c.features, c.worker = h.Features&c.offer(), block.WorkerID(h.WorkerID)
 	answer := c.srv.hello(c.features)
-	if h.Least > Version || h.Most < Version {
-		answer = refusal(errs.Unsupported, fmt.Sprintf("versions %d to %d of the data plane are not spoken here, %d is", h.Least, h.Most, Version))
-	} else if err := c.greet(h.Token); err != nil {
+	if err = protocol.Check(protocol.Peer{Number: int(h.Version)}, protocol.Own()); err == nil {
+		err = c.greet(h.Token)
+	}
+	if err != nil {
 		answer = refusal(errs.KindOf(err), cutText(err.Error(), maxEndText))
 	}
 	if _, err := c.nc.Write(encodeServerHello(&answer)); err != nil {
@@ -148,7 +150,7 @@ func (c *serverConn) handshake(ctx context.Context) error {
 
 // offer returns the features that this connection can have.
 func (c *serverConn) offer() uint64 {
-	features := FeatureReadV | FeatureOpenRead
+	var features uint64
 	if c.srv.toucher != nil {
 		features |= FeatureTouch
 	}
@@ -168,7 +170,7 @@ func (c *serverConn) offer() uint64 {
 		features |= FeaturePass
 	}
 	if c.out.canSendDescriptors() && peercred.MayHaveDescriptors(c.nc, c.srv.cfg.DescriptorUIDs) {
-		features |= FeatureFD | FeatureInPlace | FeatureOpenFD
+		features |= FeatureFD
 		if c.srv.recaller != nil {
 			features |= FeatureRecalls
 		}
@@ -367,7 +369,7 @@ func (c *serverConn) unsupported(h *header) error {
 		err = fmt.Errorf("flags %#x are not known to this release", h.Flags&criticalFlags&^requestCritical)
 	case h.Op.feature() != h.Op.feature()&c.features:
 		err = fmt.Errorf("op %d is not offered on this connection", h.Op)
-	case h.Flags&flagInPlace != 0 && (c.features&FeatureInPlace == 0 || h.Op != opRead && h.Op != opFD):
+	case h.Flags&flagInPlace != 0 && (c.features&FeatureFD == 0 || h.Op != opRead && h.Op != opFD):
 		err = fmt.Errorf("op %d in place is not offered on this connection", h.Op)
 	case h.Priority > PriorityRepair || h.Shard != 0 || h.Generation != 0:
 		err = fmt.Errorf("priority %d, shard %d, generation %d", h.Priority, h.Shard, h.Generation)

@@ -29,8 +29,7 @@ type vectors struct {
 
 type clientHelloVector struct {
 	Name     string `json:"name"`
-	Least    uint16 `json:"least_version"`
-	Most     uint16 `json:"most_version"`
+	Version  uint16 `json:"version"`
 	Features uint64 `json:"features"`
 	BootID   string `json:"boot_id"`
 	WorkerID string `json:"worker_id"`
@@ -194,7 +193,7 @@ func (v *endVector) payload() endPayload {
 }
 
 func (v clientHelloVector) hello() clientHello {
-	return clientHello{Least: v.Least, Most: v.Most, Features: v.Features, BootID: v.BootID, WorkerID: v.WorkerID, Token: v.Token}
+	return clientHello{Version: v.Version, Features: v.Features, BootID: v.BootID, WorkerID: v.WorkerID, Token: v.Token}
 }
 
 func (v serverHelloVector) hello() serverHello {

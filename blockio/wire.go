@@ -193,11 +193,7 @@ func (o op) bounds() (least, most uint32, known bool) {
 // is no option.
 func (o op) feature() uint64 {
 	switch o {
-	case opReadV:
-		return FeatureReadV
-	case opOpenRead:
-		return FeatureOpenRead
-	case opFD:
+	case opFD, opOpenFD:
 		return FeatureFD
 	case opTouch:
 		return FeatureTouch
@@ -205,8 +201,6 @@ func (o op) feature() uint64 {
 		return FeatureWrite
 	case opRecalls:
 		return FeatureRecalls
-	case opOpenFD:
-		return FeatureOpenFD
 	case opPass:
 		return FeaturePass
 	case opDescribe:

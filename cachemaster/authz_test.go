@@ -96,7 +96,7 @@ func (g *secured) user(name string, l access.Level, p string) *cluster {
 func masterMethods() map[string]protoreflect.MethodDescriptor {
 	all := map[string]protoreflect.MethodDescriptor{}
 	ofWorkers := []protoreflect.Name{"WorkerService", "DraftService", "ReplicaService", "UploadService", "CopyService", "CallService"}
-	protoregistry.GlobalFiles.RangeFilesByPackage("millrace.v1", func(f protoreflect.FileDescriptor) bool {
+	protoregistry.GlobalFiles.RangeFilesByPackage("millrace.v2", func(f protoreflect.FileDescriptor) bool {
 		for i := range f.Services().Len() {
 			s := f.Services().Get(i)
 			for j := 0; j < s.Methods().Len() && !slices.Contains(ofWorkers, s.Name()); j++ {
@@ -150,10 +150,10 @@ func TestEveryMethodAndRole(t *testing.T) {
 		"gateway":                     "SigningKey VerifySignature VerifyToken",
 		admins + " worker gateway":    "RightsOf",
 		admins + " admin:/a":          "ChangeRule",
-		admins + " admin:/a write:/a": "OpenWrite Unreserve Edit RemoveFiles DiscardPending CreateSnapshot RemoveSnapshot StartCopy StartCopyWithOptions",
+		admins + " admin:/a write:/a": "OpenWrite Unreserve Edit RemoveFiles DiscardPending CreateSnapshot RemoveSnapshot StartCopy",
 		admins: "ImportAttributes AddUFS SetUFS RemoveUFS CheckUFS DrainWorker ForgetWorker AddMaster RemoveMaster TransferLeadership Backup Fsck Encode " +
 			"SetGrant ListGrants CreateToken RevokeToken ListTokens",
-		loaders:                      "Free Sync SubmitLoad PutList StartLoad RetryJob SetJob CancelJob RemoveSchedule",
+		loaders:                      "Free Sync PutList StartLoad RetryJob SetJob CancelJob RemoveSchedule",
 		readers:                      "Stat List Locate Usage Expire CachedAt Xattrs Forward RulesAt GetJob WatchJob JobFailures Copies ListLocks Flush ListPending ListSnapshots",
 		readers + " worker admin:/b": "Acquire Renew RenewLeases Release SetLock TestLock WaitSnapshot",
 

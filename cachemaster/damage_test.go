@@ -24,24 +24,25 @@ import (
 	"millrace/cachemaster/internal/records"
 	trees "millrace/cachemaster/tree"
 	"millrace/internal/errs"
-	"millrace/internal/feature"
 	"millrace/internal/must"
 	"millrace/internal/testmode"
 )
 
-// bindNative binds a native under-store at /n, whose records have checksums or not. With them comes the write-ahead log.
-func (m *instance) bindNative(t *testing.T, checksums bool) {
+// bindNative binds a native under-store at /n. With it comes the write-ahead log.
+func (m *instance) bindNative(t *testing.T) {
 	t.Helper()
-	commands := []fsm.Command{
-		{UseFeature: &fsm.UsedFeature{Name: feature.Native}},
-		{AddUFS: &fsm.AddUFS{Path: "/n", URI: "native:", BlockSize: 1 << 20, Freshness: fsm.FreshTTL, Native: &fsm.Native{Key: []byte("k")}}},
-	}
-	if checksums {
-		commands = append(commands, fsm.Command{UseFeature: &fsm.UsedFeature{Name: feature.Checksums}},
-			fsm.Command{UseFeature: &fsm.UsedFeature{Name: feature.WAL}})
-	}
-	for _, c := range commands {
-		_, err := m.raft.Apply(t.Context(), c)
+	_, err := m.raft.Apply(t.Context(), fsm.Command{
+		AddUFS: &fsm.AddUFS{Path: "/n", URI: "native:", BlockSize: 1 << 20, Freshness: fsm.FreshTTL, Native: &fsm.Native{Key: []byte("k")}},
+	})
+	must.OK(t, err)
+}
+
+// setRules sets the rules of those numbers.
+func (m *instance) setRules(t *testing.T, from, to int) {
+	t.Helper()
+	for i := from; i < to; i++ {
+		rule := fsm.Rule{Path: fsm.Path(fmt.Sprint("/rule-", i)), Settings: map[string]string{"pin": "true"}}
+		_, err := m.raft.Apply(t.Context(), fsm.Command{ChangeRule: &fsm.ChangeRule{Rule: rule, Was: m.store.State().Rules.Version}})
 		must.OK(t, err)
 	}
 }
@@ -61,17 +62,18 @@ func (m *instance) makeLinks(t *testing.T, from, to int) {
 	}
 }
 
-// content returns all records of a master's state, but for those that a start changes.
+// content returns all records of a master's state, but for those that a start or a new epoch changes.
 func (m *instance) content() (string, error) {
 	st, tables, err := m.store.Export()
 	if err != nil {
 		return "", err
 	}
 	var b strings.Builder
-	fmt.Fprintln(&b, st.ClusterID, st.MountsVersion, st.LastMountID, st.Features)
+	fmt.Fprintln(&b, st.ClusterID, st.MountsVersion, st.Features)
 	for _, table := range tables {
-		if table.Name != "meta" && table.Name != "masters" {
-			fmt.Fprintf(&b, "%s %q\n", table.Name, table.Records)
+		if !slices.Contains([]string{"meta", "masters", "history"}, table.Name) {
+			isCounter := func(r fsm.Record) bool { return table.Name == trees.Bucket && string(r.Key) == "#" }
+			fmt.Fprintf(&b, "%s %q\n", table.Name, slices.DeleteFunc(table.Records, isCounter))
 		}
 	}
 	return b.String(), nil
@@ -118,18 +120,22 @@ func startsWith(t *testing.T, dir string) (content string, err error) {
 // After a flipped bit it has all of them, or refuses to serve.
 func TestFlippedBits(t *testing.T) {
 	t.Parallel()
-	for _, checksums := range []bool{false, true} {
-		t.Run(fmt.Sprint("checksums=", checksums), func(t *testing.T) {
+	for _, native := range []bool{false, true} { // only the latter has a write-ahead log
+		t.Run(fmt.Sprint("native=", native), func(t *testing.T) {
 			t.Parallel()
 			dir, cfg := t.TempDir(), testConfig()
 			cfg.ID = "m"
 			c := start(t, dir, nil, cfg)
-			c.m.bindNative(t, checksums)
-			c.m.makeLinks(t, 0, 100)
+			fill := c.m.setRules
+			if native {
+				c.m.bindNative(t)
+				fill = c.m.makeLinks
+			}
+			fill(t, 0, 100)
 			must.OK(t, c.m.node.Snapshot())
-			c.m.makeLinks(t, 100, 130)
+			fill(t, 100, 130)
 			must.OK(t, c.m.store.Verify(t.Context())) // which writes them
-			c.m.makeLinks(t, 130, 160)
+			fill(t, 130, 160)
 			names, contents := filesOf(t, dir)
 			want, err := c.m.content()
 			must.OK(t, err)
@@ -214,7 +220,7 @@ func nativeGroup(t *testing.T) (g *testGroup, content string) {
 	g = newGroup(t, 3, 3)
 	g.startAll(3)
 	_, l := g.leader()
-	l.m.bindNative(t, true)
+	l.m.bindNative(t)
 	l.m.makeLinks(t, 0, 10)
 	content, err := l.m.content()
 	must.OK(t, err)
@@ -345,7 +351,7 @@ func TestRebuildWithoutConfiguredMasters(t *testing.T) {
 	g.deps[0].Masters = []string{strings.Replace(foreign.m.raft.GRPC, ":", ":0", 1)} // sorts first, and so is asked first
 	g.start(0)
 	_, l := g.leader()
-	l.m.bindNative(t, true)
+	l.m.bindNative(t)
 	l.m.makeLinks(t, 0, 10)
 	want, err := l.m.content()
 	must.OK(t, err)
@@ -375,7 +381,7 @@ func TestRecoverADamagedMaster(t *testing.T) {
 			dir, cfg := t.TempDir(), testConfig()
 			cfg.ID = "m"
 			c := start(t, dir, nil, cfg)
-			c.m.bindNative(t, true)
+			c.m.bindNative(t)
 			c.m.makeLinks(t, 0, 10)
 			must.OK(t, c.m.node.Snapshot())
 			c.m.makeLinks(t, 10, 19)
@@ -412,7 +418,7 @@ func TestRecoverTakesTheWriteAheadLog(t *testing.T) {
 	dir, cfg := t.TempDir(), testConfig()
 	cfg.ID = "m"
 	c := start(t, dir, nil, cfg)
-	c.m.bindNative(t, true)
+	c.m.bindNative(t)
 	c.m.makeLinks(t, 0, 10)
 	c.stop()
 	if b, err := os.ReadFile(filepath.Join(dir, "raft.db")); err != nil || bytes.Contains(b, []byte("target-9")) {
@@ -432,7 +438,7 @@ func TestDamagedSnapshotIsReplaced(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	c := start(t, dir, nil, testConfig())
-	c.m.bindNative(t, true)
+	c.m.bindNative(t)
 	c.m.makeLinks(t, 0, 10)
 	must.OK(t, c.m.node.Snapshot())
 	paths, err := filepath.Glob(filepath.Join(dir, "snapshots/*/state.bin"))

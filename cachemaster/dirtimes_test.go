@@ -1,13 +1,11 @@
 package cachemaster
 
 import (
-	"fmt"
 	"testing"
 	"time"
 
 	"millrace/api"
 	"millrace/cachemaster/fsm"
-	"millrace/internal/feature"
 	"millrace/internal/must"
 )
 
@@ -37,23 +35,14 @@ func TestDirTimesOutliveTheLeader(t *testing.T) {
 	number, c := g.leader()
 	c.mount(t, "/w", "mem://a", nil)
 
-	// With a master that lacks the feature, the leader's memory serves.
-	other := (number + 1) % 3
-	g.stop(other)
-	c.m.announcements.Put(&api.AnnounceRequest{Id: fmt.Sprint("m", other), Grpc: "h:1", Raft: "h:2"})
 	c.commit(t, "/w/d/f")
 	last := c.timeOf(t, "/w/d")
-	if used := c.m.store.State().Uses(feature.DirTimes); last == 0 || used {
-		t.Fatalf("beside an older master the time is %d, and the use of the feature %v", last, used)
-	}
-	c.m.announcements.Forget(fmt.Sprint("m", other))
-	g.start(other)
 	id := c.dirID("/w/d")
 	saved := func() int64 {
 		at, _ := c.m.store.DirTime(id)
 		return at
 	}
-	must.Eventually(t, "the time is saved once all masters can", func() bool { return saved() == last })
+	must.Eventually(t, "the time is saved", func() bool { return last != 0 && saved() == last })
 
 	// A directory that a crash would leave old is saved before the answer.
 	c.clock.advance(2 * time.Hour)

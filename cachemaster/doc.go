@@ -14,8 +14,6 @@
 //	internal/replica       both joined; whether this master leads
 //	internal/members       what is heard of workers, clients and masters
 //	blockmap               where blocks are cached
-//	internal/builds        which program each member runs
-//	internal/features      when something that older builds lack may be used
 //	internal/history       whether the masters have started from an old image
 //	internal/group         bootstrapping, adding and removing masters
 //	internal/integrity     scrubbing, and comparing the masters' states

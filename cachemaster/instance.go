@@ -99,7 +99,7 @@ func (m *instance) runAsMember(ctx context.Context) {
 			m.raft.Run(ctx, replica.Leader{Prepare: m.prepareToLead, Serve: m.runAsLeader})
 		},
 		func(ctx context.Context) { m.node.Run(ctx, m.clock) },
-		m.group.Run, m.group.Rejoin, m.members.Run, m.builds.Run, m.watch.Run, m.jobs.KeepFiles, m.integrity.Scrub, m.integrity.AddChecksums,
+		m.group.Run, m.group.Rejoin, m.members.Run, m.watch.Run, m.jobs.KeepFiles, m.integrity.Scrub, m.integrity.AddChecksums,
 	)
 }
 
@@ -140,7 +140,6 @@ func (m *instance) stateChanged(old, next *fsm.State) {
 	if old.MountsVersion != next.MountsVersion || old.PlacementEpoch != next.PlacementEpoch || old.ClusterID != next.ClusterID {
 		m.members.Changed.Notify()
 	}
-	m.builds.DropRemoved(old, next)
 	m.jobs.StateChanged(old, next)
 }
 

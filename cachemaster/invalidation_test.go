@@ -18,7 +18,6 @@ import (
 	"millrace/cachemaster/memufs"
 	"millrace/internal/access"
 	"millrace/internal/errs"
-	"millrace/internal/feature"
 	"millrace/internal/must"
 	"millrace/internal/size"
 	"millrace/ufs"
@@ -71,7 +70,7 @@ func (c *cluster) syncPath(t *testing.T, p string) (*api.SyncReply, error) {
 	return api.NewNoticeServiceClient(c.conn).Sync(t.Context(), &api.SyncRequest{Path: []byte(p)})
 }
 
-func TestFirstUseOfNotices(t *testing.T) {
+func TestFollowersOfNotices(t *testing.T) {
 	t.Parallel()
 	cfg := testConfig()
 	cfg.SyncPatience = size.Duration(time.Millisecond)
@@ -82,14 +81,10 @@ func TestFirstUseOfNotices(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	free()
 	_, err := c.syncPath(t, "/typo")
 	wantKind(t, "sync of nothing", err, errs.NotFound)
 	if n, err := c.m.invalidations.TakeEvents(t.Context(), []events.Event{{Bucket: "foreign", Key: "k"}}); n != 0 || err != nil {
 		t.Errorf("an event of another bucket: %d, %v", n, err)
-	}
-	if c.m.store.State().Uses(feature.Notices) {
-		t.Fatal("the way back to an older build is closed")
 	}
 
 	f, _ := c.followNotices(t, "slow", 0)
@@ -125,8 +120,8 @@ func TestSyncInterval(t *testing.T) {
 		_, err := c.ufs.AddUFS(t.Context(), &api.AddUFSRequest{Path: []byte("/m"), Uri: "mem://a", Options: map[string]string{"sync_interval": bad}})
 		wantText(t, err, errs.Invalid, "sync_interval="+bad)
 	}
-	f, _ := c.followNotices(t, "", 0)
 	c.mount(t, "/m", "mem://a", map[string]string{"freshness": "never"}) // with the interval, it could post the tree after the first sync
+	f, _ := c.followNotices(t, "", c.m.store.State().Notices.Last())
 	_, err := c.ufs.SetUFS(t.Context(), &api.SetUFSRequest{Path: []byte("/m"), Options: map[string]string{"sync_interval": "1s"}})
 	must.OK(t, err)
 	f.want(t, "[] [/m]")

@@ -14,12 +14,11 @@ import (
 	"millrace/cachemaster/internal/convert"
 	"millrace/cachemaster/memufs"
 	"millrace/internal/errs"
-	"millrace/internal/feature"
 	"millrace/internal/must"
 	"millrace/internal/size"
 )
 
-// loading starts a master over s with workers of this build, whom no move of the clock
+// loading starts a master over s with workers whom no move of the clock
 // makes lost.
 func loading(t *testing.T, dir string, s *memufs.Store, workers ...*fakeWorker) *cluster {
 	t.Helper()
@@ -28,7 +27,6 @@ func loading(t *testing.T, dir string, s *memufs.Store, workers ...*fakeWorker) 
 	c := start(t, dir, map[string]*memufs.Store{"s": s}, cfg)
 	c.mount(t, "/", "mem://s", nil)
 	for _, w := range workers {
-		w.build = &api.Build{Features: feature.Names()}
 		c.join(t, w)
 	}
 	return c
@@ -63,9 +61,6 @@ func TestNamesOutliveTheMaster(t *testing.T) {
 		t.Fatal(err)
 	}
 	wantJob(t, c.await(t, retry.GetId()), api.JobState_JOB_STATE_SUCCEEDED, &api.JobSums{Listed: 1, Loaded: 1}, &api.JobSums{Listed: 2, Loaded: 2})
-	if used := c.m.store.State().Features; len(used) > 0 {
-		t.Errorf("%v was used", used)
-	}
 }
 
 func TestCanceledJobKeepsItsNames(t *testing.T) {
@@ -79,14 +74,6 @@ func TestCanceledJobKeepsItsNames(t *testing.T) {
 	if d := cmp.Diff([]string{"/gone: not found"}, c.failed(t, id)); d != "" {
 		t.Error(d)
 	}
-}
-
-func TestOptionsNeedNewWorkers(t *testing.T) {
-	t.Parallel()
-	c := loading(t, t.TempDir(), memufs.New(tree(1)))
-	c.join(t, newFakeWorker(t, "old"))
-	_, err := c.jobs.StartLoad(t.Context(), &api.StartLoadRequest{Paths: [][]byte{[]byte("/")}, Options: &api.LoadOptions{Verify: true}})
-	wantKind(t, "beside a worker that would not verify", err, errs.Unsupported)
 }
 
 func TestLimitsChange(t *testing.T) {

@@ -7,7 +7,6 @@ import (
 	"millrace/cachemaster/internal/authz"
 	"millrace/cachemaster/memufs"
 	"millrace/internal/access"
-	"millrace/internal/feature"
 	"millrace/internal/must"
 	"millrace/internal/security"
 )
@@ -89,33 +88,13 @@ func TestScheduleStopsWithItsGrant(t *testing.T) {
 	}
 }
 
-// wantUnrecordedOwner submits a job whose owner must be shown, and stay out of the Raft log.
-func wantUnrecordedOwner(t *testing.T, c *cluster, who security.Identity, want string) {
-	t.Helper()
-	id := c.loadAs(t, who, nil, "/d")
-	if got := c.job(t, id).GetOwner(); got != want {
-		t.Errorf("the owner is %q, want %q", got, want)
-	}
-	if st := c.m.store.State(); st.Jobs[id].Spec.Owner != "" || len(st.Features) > 0 {
-		t.Errorf("an older master cannot read %+v with the features %v", st.Jobs[id], st.Features)
-	}
-}
-
-func TestLocalOwnerAllowsDowngrade(t *testing.T) {
-	t.Parallel()
-	wantUnrecordedOwner(t, loading(t, t.TempDir(), memufs.New(tree(1))), security.Identity{Name: "uid:1001"}, "uid:1001")
-}
-
-func TestOwnerBesideAnOlderMaster(t *testing.T) {
+func TestLocalOwnerIsRecorded(t *testing.T) {
 	t.Parallel()
 	c := loading(t, t.TempDir(), memufs.New(tree(1)))
-	// A member without a vote that never answers: it has announced no feature.
-	l := listen(t)
-	defer l.Close()
-	if err := c.m.node.AddNonvoter("old", l.Addr().String()); err != nil {
-		t.Fatal(err)
+	id := c.loadAs(t, security.Identity{Name: "uid:1001"}, nil, "/d")
+	if shown, stored := c.job(t, id).GetOwner(), c.m.store.State().Jobs[id].Spec.Owner; shown != "uid:1001" || string(stored) != shown {
+		t.Errorf("the owner is %q, and %q in the record", shown, stored)
 	}
-	wantUnrecordedOwner(t, c, security.Identity{Role: security.Client, Name: "ann"}, "client/ann")
 }
 
 func TestSlowJobsBlockNobody(t *testing.T) {
@@ -152,7 +131,7 @@ func TestSlowJobsBlockNobody(t *testing.T) {
 	}
 	waitsFor(queued, "a worker: none is live")
 	w := newFakeWorker(t, "w1")
-	w.build, w.hold = &api.Build{Features: feature.Names()}, make(chan struct{})
+	w.hold = make(chan struct{})
 	c.join(t, w)
 	must.Eventually(t, "it waits no more", func() bool { return c.job(t, queued).GetWaiting() == "" })
 }

@@ -30,8 +30,7 @@ type fakeWorker struct {
 
 	id      string
 	address string
-	silent  bool       // it beats once
-	build   *api.Build // nil: the first release
+	silent  bool // it beats once
 
 	mu        sync.Mutex
 	cached    map[string]int64 // path/first block -> bytes
@@ -47,7 +46,7 @@ type fakeWorker struct {
 	dropped   []string
 	dropErr   error
 	// losses answers what is gone of a job, nil as one that cannot be reached; without
-	// it, the worker does not know the question.
+	// it, nothing is.
 	losses func() *api.LoadLossesReply
 	empty  bool // it says that it has nothing cached
 
@@ -99,7 +98,7 @@ func (w *fakeWorker) serveAs(t testing.TB, l net.Listener, server api.WorkerServ
 func (c *cluster) join(t testing.TB, w *fakeWorker) {
 	t.Helper()
 	r := registration(w.id, 1000, 8*1024)
-	r.Addresses.Grpc, r.Build = w.address, w.build
+	r.Addresses.Grpc = w.address
 	if _, err := c.registry.Register(t.Context(), r); err != nil {
 		t.Fatal(err)
 	}
@@ -124,7 +123,7 @@ func (c *cluster) join(t testing.TB, w *fakeWorker) {
 func (c *cluster) beat(t testing.TB, w *fakeWorker) {
 	t.Helper()
 	_, err := c.registry.Heartbeat(context.WithoutCancel(t.Context()), &api.HeartbeatRequest{
-		WorkerId: w.id, StartEpoch: 1, Build: w.build, Addresses: &api.WorkerAddresses{Grpc: w.address, Data: "127.0.0.1:2"},
+		WorkerId: w.id, StartEpoch: 1, Addresses: &api.WorkerAddresses{Grpc: w.address, Data: "127.0.0.1:2"},
 	})
 	if err != nil {
 		t.Error(err)
@@ -213,12 +212,12 @@ func (w *fakeWorker) load(item *api.LoadItem, t *block.Ticket, e block.Extent) *
 	return r
 }
 
-func (w *fakeWorker) LoadLosses(ctx context.Context, r *api.LoadLossesRequest) (*api.LoadLossesReply, error) {
+func (w *fakeWorker) LoadLosses(_ context.Context, r *api.LoadLossesRequest) (*api.LoadLossesReply, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.open = append(w.open, openJobs{r.GetOpenJobs(), r.GetJobsIndex()})
 	if w.losses == nil {
-		return w.UnimplementedWorkerServiceServer.LoadLosses(ctx, r)
+		return &api.LoadLossesReply{AccountMs: (1000 * time.Hour).Milliseconds()}, nil
 	}
 	if reply := w.losses(); reply != nil {
 		return reply, nil
@@ -257,15 +256,15 @@ func (w *fakeWorker) Cached(_ context.Context, r *api.CachedRequest) (*api.Cache
 // submit submits a job and follows it to its end.
 func (c *cluster) submit(t testing.TB, paths ...string) string {
 	t.Helper()
-	r := &api.SubmitLoadRequest{IdempotencyKey: t.Name() + strings.Join(paths, ",")}
+	r := &api.StartLoadRequest{IdempotencyKey: t.Name() + strings.Join(paths, ",")}
 	for _, p := range paths {
 		r.Paths = append(r.Paths, []byte(p))
 	}
-	reply, err := c.jobs.SubmitLoad(t.Context(), r)
+	reply, err := c.jobs.StartLoad(t.Context(), r)
 	if err != nil {
 		t.Fatal(err)
 	}
-	again, err := c.jobs.SubmitLoad(t.Context(), r)
+	again, err := c.jobs.StartLoad(t.Context(), r)
 	if err != nil || again.GetId() != reply.GetId() {
 		t.Errorf("submitted again: %v, %v, want %s", again, err, reply.GetId())
 	}
@@ -390,9 +389,9 @@ func TestJobFailures(t *testing.T) {
 	wantJob(t, c.await(t, c.submit(t, "/d", "/d/f000")), api.JobState_JOB_STATE_SUCCEEDED,
 		&api.JobSums{Listed: 4, Loaded: 2, AlreadyCached: 2}, &api.JobSums{Listed: 100, Loaded: 50, AlreadyCached: 50})
 
-	_, err := c.jobs.SubmitLoad(t.Context(), &api.SubmitLoadRequest{})
+	_, err := c.jobs.StartLoad(t.Context(), &api.StartLoadRequest{})
 	wantKind(t, "no paths", err, errs.Invalid)
-	_, err = c.jobs.SubmitLoad(t.Context(), &api.SubmitLoadRequest{Paths: [][]byte{[]byte("d")}})
+	_, err = c.jobs.StartLoad(t.Context(), &api.StartLoadRequest{Paths: [][]byte{[]byte("d")}})
 	wantKind(t, "relative path", err, errs.Invalid)
 	_, err = c.jobs.GetJob(t.Context(), &api.GetJobRequest{Id: "none"})
 	wantKind(t, "unknown job", err, errs.NotFound)
@@ -640,7 +639,7 @@ func TestWorkersAreAsked(t *testing.T) {
 	if err != nil || f.GetFiles() != 2 || f.GetFreedBytes() != 20 {
 		t.Errorf("free = %v, %v", f, err)
 	}
-	if d := cmp.Diff([]string{"1:d"}, w1.dropped); d != "" {
+	if d := cmp.Diff([]string{fmt.Sprint(c.m.store.State().Mounts[0].ID, ":d")}, w1.dropped); d != "" {
 		t.Errorf("dropped: %s", d)
 	}
 	w2.dropErr = errs.E(errs.Corrupt, "drop", "", errors.New("disk is gone"))

@@ -9,7 +9,6 @@ import (
 
 	"millrace/api"
 	"millrace/cachemaster/memufs"
-	"millrace/internal/feature"
 )
 
 // TestRebind: an under-store that is bound again, at whatever path, has the ID that
@@ -44,8 +43,8 @@ func TestRebind(t *testing.T) {
 	first := bind("/m", nil)
 	unbind("/m", false)
 	second := bind("/m", nil)
-	if second == first || len(c.m.store.State().Features) != 0 {
-		t.Errorf("nothing is cached: mount %d again, features %v", second, c.m.store.State().Features)
+	if second == first {
+		t.Errorf("nothing is cached: mount %d again", second)
 	}
 	id := fileAt("/m/f")
 
@@ -63,9 +62,6 @@ func TestRebind(t *testing.T) {
 	bind("/o", map[string]string{"color": "red"})
 	if !slices.ContainsFunc([]string{"/n/f", "/o/f"}, func(p string) bool { return cmp.Equal(fileAt(p), id) }) {
 		t.Error("bound at two other paths: none has its files")
-	}
-	if !c.m.store.State().Uses(feature.RebindUFS) {
-		t.Error("the use of the feature is not recorded")
 	}
 	r := unbind("/n", true)
 	w.mu.Lock()

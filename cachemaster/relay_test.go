@@ -38,7 +38,7 @@ func TestRelay(t *testing.T) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
-	// A master of an earlier release judges by the connection alone.
+	// The connection alone gives no rights.
 	l := listen(t)
 	defer l.Close()
 	var dialing sync.WaitGroup

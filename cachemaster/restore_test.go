@@ -10,15 +10,12 @@ import (
 	"millrace/api"
 	"millrace/cachemaster/fsm"
 	trees "millrace/cachemaster/tree"
-	"millrace/internal/feature"
 	"millrace/internal/must"
 )
 
 func TestRestoreAndRecoverKeepTheTrees(t *testing.T) {
 	survivor, restored, file := t.TempDir(), t.TempDir(), filepath.Join(t.TempDir(), "backup")
 	c := start(t, survivor, nil, testConfig())
-	_, err := c.m.raft.Apply(t.Context(), fsm.Command{UseFeature: &fsm.UsedFeature{Name: feature.Native}})
-	must.OK(t, err)
 	added, err := c.m.raft.Apply(t.Context(), fsm.Command{AddUFS: &fsm.AddUFS{
 		Path: "/n", URI: "native:", BlockSize: 1 << 20, Freshness: fsm.FreshTTL, Native: &fsm.Native{Key: []byte("k")},
 	}})

@@ -94,8 +94,8 @@ func TestSetUFSRefuses(t *testing.T) {
 		wantText(t, err, tc.kind, tc.text)
 	}
 	st := c.m.store.State()
-	if len(st.Features) != 0 || st.MountsVersion != 1 {
-		t.Errorf("features %v, table of version %d", st.Features, st.MountsVersion)
+	if st.MountsVersion != 1 {
+		t.Errorf("table of version %d", st.MountsVersion)
 	}
 	// How Millrace caches can change while the under-store is away.
 	s.Fail(errs.E(errs.Unavailable, "list", "", nil))

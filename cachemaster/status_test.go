@@ -18,7 +18,7 @@ import (
 	"millrace/internal/must"
 )
 
-// seeingWorker looks at under-stores and tells its figures, as older ones do not.
+// seeingWorker looks at under-stores and tells its figures.
 type seeingWorker struct {
 	*fakeWorker
 
@@ -115,7 +115,7 @@ func TestFollowersNameTheLeadersTroubles(t *testing.T) {
 }
 
 // TestCheckUFS: the master and each worker look at once, the workers for a file that
-// the master sees. A worker that does not know the question says nothing.
+// the master sees.
 func TestCheckUFS(t *testing.T) {
 	t.Parallel()
 	a, b := memufs.New(map[string]string{"dir/f": "123"}), memufs.New(nil)
@@ -125,7 +125,7 @@ func TestCheckUFS(t *testing.T) {
 	w := newSeeingWorker(t, "w1")
 	w.finds = []*api.UFSTrouble{{MountId: at.GetId(), Reason: "no such directory"}}
 	c.join(t, w.fakeWorker)
-	c.join(t, newFakeWorker(t, "w2"))
+	c.join(t, newSeeingWorker(t, "w2").fakeWorker)
 	check := func(r *api.CheckUFSRequest, want ...string) {
 		t.Helper()
 		reply, err := c.status.CheckUFS(t.Context(), r)

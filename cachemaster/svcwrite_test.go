@@ -16,7 +16,6 @@ import (
 	"millrace/cachemaster/internal/convert"
 	"millrace/internal/access"
 	"millrace/internal/errs"
-	"millrace/internal/feature"
 	"millrace/internal/must"
 	"millrace/internal/security"
 	"millrace/ufs"
@@ -113,9 +112,6 @@ func TestNewLeaderCoversLostNotices(t *testing.T) {
 	_, c := g.leader()
 	_, err := c.ufs.AddUFS(t.Context(), &api.AddUFSRequest{Path: []byte("/r"), Uri: "mem://a", Options: writeThrough()})
 	wantKind(t, "a store that cannot write", err, errs.Unsupported)
-	if c.m.store.State().Uses(feature.Writes) {
-		t.Error("a refusal has closed the way back")
-	}
 	c.mount(t, "/r", "mem://a", nil)
 	c.mount(t, "/w", "file://"+t.TempDir(), writeThrough())
 	before := c.m.store.State().Notices.Last()

@@ -13,12 +13,10 @@ import (
 	"millrace/cachemaster/fsm"
 	"millrace/cachemaster/internal/authz"
 	"millrace/cachemaster/internal/await"
-	"millrace/cachemaster/internal/builds"
 	"millrace/cachemaster/internal/consensus"
 	"millrace/cachemaster/internal/copyjob"
 	"millrace/cachemaster/internal/dirlease"
 	"millrace/cachemaster/internal/dirtimes"
-	"millrace/cachemaster/internal/features"
 	"millrace/cachemaster/internal/group"
 	"millrace/cachemaster/internal/history"
 	"millrace/cachemaster/internal/integrity"
@@ -37,7 +35,6 @@ import (
 	"millrace/cachemaster/namespace"
 	"millrace/internal/errs"
 	"millrace/internal/fairshare"
-	"millrace/internal/feature"
 	"millrace/internal/security"
 	"millrace/ufs"
 )
@@ -57,8 +54,6 @@ type parts struct {
 	members       *members.Table
 	workers       *members.Pool
 	announcements *members.Announcements
-	builds        *builds.Last
-	features      *features.Gate
 	history       *history.Guard
 	peers         *group.Peers
 	group         *group.Service
@@ -92,7 +87,7 @@ func (m *instance) wireCluster() {
 	}, consensus.Deps{
 		Dir: deps.DataDir, Listener: deps.Raft, Security: deps.Security, Log: m.log, FSM: m.store, FSMFiles: []string{stateFile},
 		Applied:    func() uint64 { return m.store.State().Index },
-		WALAllowed: func() bool { return m.store.State().Uses(feature.WAL) },
+		WALAllowed: func() bool { return m.store.State().WantsWAL() },
 		AddressOf:  func(id string) string { return m.store.State().Masters[id].GRPC },
 		OnSuspend:  m.callers.CloseConns, // calls that wait for the disk are repeated at another master
 	})
@@ -101,7 +96,7 @@ func (m *instance) wireCluster() {
 		address = deps.GRPC.Addr().String()
 	}
 	m.raft = replica.New(replica.Deps{
-		Node: m.node, Store: m.store, GRPC: address, HTTP: deps.HTTPAddr, Clock: m.clock, Log: m.log,
+		Node: m.node, Store: m.store, GRPC: address, HTTP: deps.HTTPAddr, Version: deps.Version, Clock: m.clock, Log: m.log,
 		Veto: func(ctx context.Context) error { return m.history.Veto(ctx) }, // which is made later
 	})
 
@@ -113,11 +108,7 @@ func (m *instance) wireCluster() {
 	}, m.clock.Now, m.store.State, m.blocks)
 	m.workers = members.NewPool(deps.Security.To(security.Worker), cfg.WorkerTimeout.Std(), m.log)
 	m.announcements = members.NewAnnouncements(m.clock.Now)
-	m.builds = builds.OpenLast(deps.DataDir, m.log)
-	m.features = features.New(features.Deps{
-		Raft: m.raft, Node: m.node, Members: m.members, Announcements: m.announcements, Builds: m.builds, Version: deps.Version, Log: m.log,
-	})
-	m.history = history.New(history.Deps{Raft: m.raft, UseIfKnown: m.features.UseIfKnown, Generation: m.node.Generation, Now: m.clock.Now, Log: m.log})
+	m.history = history.New(history.Deps{Raft: m.raft, Generation: m.node.Generation, Now: m.clock.Now, Log: m.log})
 
 	var voters []raft.Server
 	for _, v := range cfg.Voters {
@@ -125,7 +116,7 @@ func (m *instance) wireCluster() {
 	}
 	m.peers = group.NewPeers(deps.Security)
 	m.group = group.New(group.Deps{
-		Raft: m.raft, Node: m.node, Peers: m.peers, Members: m.members, Announcements: m.announcements, Builds: m.builds, Features: m.features,
+		Raft: m.raft, Node: m.node, Peers: m.peers, Members: m.members, Announcements: m.announcements,
 		Voters: voters, Seeds: deps.Masters, DataDir: deps.DataDir, Version: deps.Version, Security: deps.Security, Clock: m.clock, Log: m.log,
 		OwnEvidence: m.history.Evidence, Journal: m.journal,
 		// These parts are made later.
@@ -134,7 +125,7 @@ func (m *instance) wireCluster() {
 		PrepareHandOver: func(ctx context.Context) { m.dirTimes.PrepareHandOver(ctx) },
 	})
 	m.integrity = integrity.New(integrity.Deps{
-		Raft: m.raft, Node: m.node, Dial: m.peers.Conn, UseIfKnown: m.features.UseIfKnown, DataDir: deps.DataDir, Version: deps.Version, Log: m.log,
+		Raft: m.raft, Node: m.node, Dial: m.peers.Conn, DataDir: deps.DataDir, Version: deps.Version, Log: m.log,
 	})
 }
 
@@ -153,17 +144,17 @@ func (m *instance) wireServices() {
 		Jobs: cfg.Jobs, TasksPerWorker: cfg.TasksPerWorker, TaskItems: cfg.TaskItems, TaskBytes: int64(cfg.TaskBytes), ItemAttempts: cfg.ItemAttempts,
 		JobCommitInterval: cfg.JobCommitInterval.Std(), TicketTTL: cfg.TicketTTL.Std(), Job: cfg.Job,
 	}, scheduler.Deps{
-		Raft: m.raft, Features: m.features, Namespace: m.ns, Members: m.members, Workers: m.workers,
+		Raft: m.raft, Namespace: m.ns, Members: m.members, Workers: m.workers,
 		Files:  &jobfiles.Store{Dir: jobfiles.Dir(filepath.Join(m.deps.DataDir, jobFilesDir)), Group: m.group.FilePeers},
 		Secure: m.deps.Security.On, WatchInterval: watchJobInterval, Clock: m.clock, Log: m.log,
 	})
 	m.invalidations = invalidation.New(invalidation.Deps{
-		Raft: m.raft, Features: m.features, Namespace: m.ns, Dial: m.peers.Conn, LoadChanged: m.jobs.LoadChanged,
+		Raft: m.raft, Namespace: m.ns, Dial: m.peers.Conn, LoadChanged: m.jobs.LoadChanged,
 		Posted: m.posted, MountsChanged: m.mountsChanged, Syncs: fairshare.New(invalidation.MaxSyncs),
 		SyncTimeout: cfg.SyncPatience.Std(), ApplyTimeout: cfg.ApplyTimeout.Std(), Clock: m.clock, Log: m.log,
 	})
 	m.dirTimes = dirtimes.New(dirtimes.Deps{
-		Raft: m.raft, Saved: m.store.DirTime, PlaceOf: m.ns.PlaceOf, UseFeature: m.features.UseIfKnown, Now: m.clock.Now, Log: m.log,
+		Raft: m.raft, Saved: m.store.DirTime, PlaceOf: m.ns.PlaceOf, Now: m.clock.Now, Log: m.log,
 	})
 	m.ns.OnChange(m.invalidations.Listed)
 	m.editor = edit.New(m.ns, m.stores, m.clock.Now, m.invalidations.Written)
@@ -172,15 +163,15 @@ func (m *instance) wireServices() {
 	m.modes = modes.New(modes.Deps{State: m.store.State, Trees: m.store.Trees, Namespace: m.ns, Editor: m.editor, Off: m.deps.Security.IgnoresModes()})
 	m.dirLeases = dirlease.New(m.clock, m.log)
 	m.native = native.New(native.Deps{
-		Raft: m.raft, Store: m.store, Members: m.members, Workers: m.workers, UseFeature: m.features.Use, CheckFeature: m.features.Check,
+		Raft: m.raft, Store: m.store, Members: m.members, Workers: m.workers,
 		Stored: m.editor.Stored, Invalidations: m.invalidations, BackupKeep: cfg.BackupKeep.Std(), Clock: m.clock, Log: m.log,
-		Namespace: m.ns, Stores: m.stores, DirTime: m.dirTimes.ModTime, UseIfKnown: m.features.UseIfKnown, Modes: m.modes, Secure: m.deps.Security.On,
-		Began: m.features.Began, History: m.history, DirLeases: m.dirLeases, RepairBandwidth: int64(cfg.RepairBandwidth), Majority: m.raft.Node.Majority,
+		Namespace: m.ns, Stores: m.stores, DirTime: m.dirTimes.ModTime, Modes: m.modes, Secure: m.deps.Security.On,
+		History: m.history, DirLeases: m.dirLeases, RepairBandwidth: int64(cfg.RepairBandwidth), Majority: m.raft.Node.Majority,
 		Uncover: func(ctx context.Context, mount fsm.Mount) error { return m.mounts.Uncover(ctx, mount) }, // which is made later
 	})
 	m.snapshots = snapshots.New(snapshots.Deps{
 		Raft: m.raft, Store: m.store, Volumes: native.Volumes{Service: m.native}, Namespace: m.ns, Stores: m.stores, Modes: m.modes,
-		Workers: m.members.Live, UseFeature: m.features.Use, Secure: m.deps.Security.On, SpoolDir: m.deps.DataDir, Clock: m.clock, Log: m.log,
+		Workers: m.members.Live, Secure: m.deps.Security.On, SpoolDir: m.deps.DataDir, Clock: m.clock, Log: m.log,
 	})
 	m.editor.UseTrees(m.native)
 	m.jobs.Writing = copyjob.Writing{
@@ -191,12 +182,12 @@ func (m *instance) wireServices() {
 	m.mounts = mounts.New(mounts.Config{
 		BlockSize: cfg.BlockSize, FreshnessTTL: cfg.FreshnessTTL.Std(), UFSTimeout: cfg.UFSTimeout.Std(), ProbeTimeout: cfg.ProbeTimeout,
 	}, mounts.Deps{
-		Raft: m.raft, Store: m.store, Features: m.features, FeatureOf: feature.OfOption, Stores: m.stores, Watch: m.watch,
+		Raft: m.raft, Store: m.store, Stores: m.stores, Watch: m.watch,
 		Members: m.members, Workers: m.workers, Invalidate: m.rebound, Flush: m.native.FlushAll,
 		MountsChanged: m.mountsChanged, Clock: m.clock, Log: m.log,
 	})
 	m.rules = &rules.Service{
-		Raft: m.raft, Answered: m.store.Answered, Features: m.features, Namespace: m.ns, Members: m.members, Workers: m.workers,
+		Raft: m.raft, Answered: m.store.Answered, Namespace: m.ns, Members: m.members, Workers: m.workers,
 		Posted: m.posted, Log: m.log,
 	}
 }
@@ -219,9 +210,9 @@ func (m *instance) openMount(ctx context.Context, id uint64) (ufs.Store, func(),
 func (m *instance) serverDeps() rpc.Deps {
 	return rpc.Deps{
 		Raft: m.raft, Store: m.store, Namespace: m.ns, Editor: m.editor, Modes: m.modes, DirTimes: m.dirTimes,
-		Members: m.members, Workers: m.workers, Blocks: m.blocks, Builds: m.builds, Features: m.features, History: m.history, Counters: m.counters, Calls: m.calls,
+		Members: m.members, Workers: m.workers, Blocks: m.blocks, History: m.history, Counters: m.counters, Calls: m.calls,
 		Group: m.group, Integrity: m.integrity, Mounts: m.mounts, Rules: m.rules, Jobs: m.jobs, Invalidations: m.invalidations, Native: m.native, Snapshots: m.snapshots,
-		Access:         &authz.Service{Raft: m.raft, Features: m.features, Leases: m.dirLeases, Security: m.deps.Security, Now: m.clock.Now},
+		Access:         &authz.Service{Raft: m.raft, Leases: m.dirLeases, Security: m.deps.Security, Now: m.clock.Now},
 		WholeFileLimit: int64(m.cfg.WholeFileLimit), Security: m.deps.Security, Now: m.clock.Now,
 	}
 }

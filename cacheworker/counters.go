@@ -85,7 +85,7 @@ func (c *counters) proto(t tier.Stats) *api.Counters {
 		ChecksumErrors: t.ChecksumErrors,
 		EvictedBytes:   t.EvictedBytes,
 
-		UfsBytesForReads:  new(c.origins.UFSBytesForReads.Load()),
+		UfsBytesForReads:  c.origins.UFSBytesForReads.Load(),
 		UfsBytesForRemote: c.origins.UFSBytesForRemote.Load(),
 		RemoteBytes:       c.origins.RemoteBytes.Load(),
 		UfsLatency:        c.origins.UFSFirstByte.Counts(),

@@ -5,7 +5,6 @@ import (
 	"strings"
 
 	"millrace/api"
-	"millrace/internal/feature"
 	"millrace/internal/security"
 	"millrace/tier"
 )
@@ -22,10 +21,9 @@ func (w member) RegisterRequest() *api.RegisterRequest {
 	}
 }
 
-// build is what the worker says of its program, so that masters know what it
-// understands.
+// build is what the worker says of its program.
 func (w *Worker) build() *api.Build {
-	return &api.Build{Version: w.deps.Version, Features: feature.Names()}
+	return &api.Build{Version: w.deps.Version}
 }
 
 // HeartbeatRequest implements report.Worker.

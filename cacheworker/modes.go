@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"strings"
 	"time"
 
 	lru "github.com/hashicorp/golang-lru/v2"
@@ -59,15 +58,11 @@ func (g *modeGuard) covers(p string) bool {
 	return slices.ContainsFunc(g.mounts().GetMounts(), func(m *api.UFSMount) bool { return nspath.Within(p, string(m.GetPath())) && keepsModes(m) })
 }
 
-// ask calls the leader. A master of an earlier release lacks the call, and so allows everything.
-// Only the beginning of the error counts: a file's name may have the same words.
+// ask calls the leader.
 func (g *modeGuard) ask(ctx context.Context, call func(context.Context, *grpc.ClientConn) error) error {
 	ctx, cancel := context.WithTimeout(ctx, authorizeTimeout)
 	defer cancel()
-	if err := g.callLeader(ctx, call); errs.KindOf(err) != errs.Unsupported || !strings.HasPrefix(err.Error(), "unknown method ") {
-		return err
-	}
-	return nil
+	return g.callLeader(ctx, call)
 }
 
 // read refuses the ticket of the file at p, unless the leader has given it out or would.

@@ -2,6 +2,7 @@ package cacheworker
 
 import (
 	"context"
+	"errors"
 	"testing"
 
 	"google.golang.org/grpc"
@@ -12,18 +13,10 @@ import (
 	"millrace/internal/rpcerr"
 )
 
-func TestOnlyAnOldMasterWaivesModes(t *testing.T) {
-	const words = "unknown method AuthorizeTicket for service millrace.v1.NamespaceService"
-	for _, tc := range []struct {
-		answer  error
-		allowed bool
-	}{
-		{rpcerr.FromStatus(status.Error(codes.Unimplemented, words)), true},
-		{errs.E(errs.Unsupported, "stat", "/"+words, nil), false},
-	} {
-		g := modeGuard{callLeader: func(context.Context, func(context.Context, *grpc.ClientConn) error) error { return tc.answer }}
-		if err := g.ask(t.Context(), nil); (err == nil) != tc.allowed {
-			t.Errorf("after %q: %v", tc.answer, err)
-		}
+func TestALeaderWithoutTheCallAllowsNothing(t *testing.T) {
+	answer := rpcerr.FromStatus(status.Error(codes.Unimplemented, "unknown method AuthorizeTicket for service millrace.v2.NamespaceService"))
+	g := modeGuard{callLeader: func(context.Context, func(context.Context, *grpc.ClientConn) error) error { return answer }}
+	if err := g.ask(t.Context(), nil); !errors.Is(err, errs.Unsupported) {
+		t.Errorf("got %v", err)
 	}
 }

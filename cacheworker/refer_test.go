@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"errors"
-	"log/slog"
 	"sync"
 	"testing"
 	"time"
@@ -165,20 +164,5 @@ func TestReferredReadsWaitButFetchNothing(t *testing.T) {
 		if err := read(); !errors.Is(err, c.want) {
 			t.Errorf("after a fetch that ended with %v: %v", c.fetch, err)
 		}
-	}
-}
-
-func TestOwnerWithoutReferralsServesAll(t *testing.T) {
-	t.Parallel()
-	s := newSwarm(t, 4, nil)
-	l, older := listen(t, "tcp", "127.0.0.1:0"), struct{ blockio.Handler }{s.owner.w}
-	server := blockio.NewServer(blockio.DefaultServerConfig(), blockio.Identity{WorkerID: s.owner.w.ID()}, older, slog.New(slog.DiscardHandler), nil)
-	served := make(chan error)
-	go func() { served <- server.Serve(t.Context(), l) }()
-	t.Cleanup(func() { must.OK(t, <-served) })
-	s.master.Set(func() { s.master.Holders[0].Addresses.Data = l.Addr().String() })
-	s.readAll(s.others...)
-	if most := s.busiest(3); most != 3 {
-		t.Errorf("the owner has sent the file %.2f times", most)
 	}
 }

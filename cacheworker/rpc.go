@@ -10,7 +10,6 @@ import (
 	"millrace/block"
 	"millrace/cacheworker/internal/fetch"
 	"millrace/internal/errs"
-	"millrace/internal/progress"
 )
 
 // rpc answers the masters. It is what the worker's gRPC server serves.
@@ -19,14 +18,14 @@ type rpc struct {
 	w *Worker
 }
 
-// Drop implements api.WorkerServiceServer. It stops when the caller gives up, with two exceptions: a
-// master of an earlier release does so after a fixed time, and nobody asks again about a removed mount.
+// Drop implements api.WorkerServiceServer. It stops when the caller gives up, except for a removed mount:
+// nobody asks again about that.
 func (s rpc) Drop(ctx context.Context, in *api.DropRequest) (*api.DropReply, error) {
 	mounts, out := []uint64{in.GetMountId()}, &api.DropReply{}
 	if in.GetMountId() == 0 {
 		mounts = s.w.mounts.Removed()
 	}
-	if progress.Reporter(ctx) == nil || !s.w.mounts.Known(in.GetMountId()) {
+	if !s.w.mounts.Known(in.GetMountId()) {
 		ctx = context.WithoutCancel(ctx)
 	}
 	for _, id := range mounts {

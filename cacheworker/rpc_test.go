@@ -21,7 +21,6 @@ import (
 	"millrace/cacheworker/internal/report/reporttest"
 	"millrace/internal/errs"
 	"millrace/internal/must"
-	"millrace/internal/progress"
 	"millrace/internal/rpcconn"
 	"millrace/internal/security"
 	"millrace/internal/size"
@@ -235,24 +234,22 @@ func TestLoadTask(t *testing.T) {
 
 func TestDropAfterItsCallerHasGivenUp(t *testing.T) {
 	r := newRig(t, rigOptions{})
-	earlier, cancel := context.WithCancel(t.Context())
+	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	polling := progress.With(earlier, func(progress.Step) {})
 	for i, name := range []string{"a", "b"} {
 		r.mustRead(r.store.put(name, "v1", 1000), block.Extent{Length: 1000})
 		must.Eventually(t, "the file is cached", func() bool { files, _ := r.tier.Usage(testMount, ""); return files == i+1 })
 	}
-	want := func(ctx context.Context, what, path string, left int) {
+	want := func(what string, left int) {
 		t.Helper()
-		_, err := rpc{w: r.w}.Drop(ctx, &api.DropRequest{MountId: testMount, Path: []byte(path)})
+		_, err := rpc{w: r.w}.Drop(ctx, &api.DropRequest{MountId: testMount})
 		if files, _ := r.tier.UsageContext(ctx, testMount, ""); files != left {
 			t.Errorf("%s: %d files are left, want %d: %v", what, files, left, err)
 		}
 	}
-	want(polling, "a free", "", 2)
-	want(earlier, "a free by an earlier release", "a", 1)
+	want("a free", 2)
 	must.OK(t, r.w.mounts.Apply(&api.Mounts{Version: r.w.mounts.Version() + 1}))
-	want(polling, "a removed mount", "", 0)
+	want("a removed mount", 0)
 }
 
 func TestLoadTaskFailures(t *testing.T) {
@@ -368,7 +365,7 @@ func TestReadAheadFetchesEachByteOnce(t *testing.T) {
 	unsettled := r.store.put("unsettled", "v1", 7)
 	unsettled.Unsettled = true
 	r.mustRead(unsettled, unsettled.Geometry().Whole())
-	if c := (member{r.w}).HeartbeatRequest().GetCounters(); c.FetchedForReads() != length+7 {
+	if c := (member{r.w}).HeartbeatRequest().GetCounters(); c.GetUfsBytesForReads() != length+7 {
 		t.Errorf("want %d bytes fetched for reads: %v", length+7, c)
 	}
 }

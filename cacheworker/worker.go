@@ -267,7 +267,7 @@ func (w *Worker) OnBlockChange(s tier.BlockState) {
 
 // Ready returns nil when the worker serves and the cluster knows it. It is
 // errs.Invalid if the worker or a directory of its belongs to another cluster, and
-// errs.Unsupported if it lacks a feature that its cluster uses. It is errs.Stale while the masters
+// errs.Incompatible if its masters speak another protocol. It is errs.Stale while the masters
 // run on an old image, and errs.Exists if another worker has its ID.
 func (w *Worker) Ready() error {
 	switch refusal := w.masters.Refusal(); {

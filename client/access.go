@@ -69,7 +69,7 @@ func askAccess[Request, Reply any](ctx context.Context, m *leader.Masters, op st
 ) (reply Reply, err error) {
 	err = m.Call(ctx, op, "", func(ctx context.Context, cc *grpc.ClientConn) (err error) {
 		reply, err = method(api.NewAccessServiceClient(cc), ctx, r)
-		return leader.ExplainUnknown(ctx, cc, err)
+		return err
 	})
 	return reply, err
 }

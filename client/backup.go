@@ -37,7 +37,7 @@ func (c *Client) BackUp(ctx context.Context, file string) (b Backup, err error) 
 	err = c.masters.Retry(ctx, leader.Always, func(ctx context.Context, cc *grpc.ClientConn) error {
 		return writeWhole(file, func(w io.Writer) (err error) {
 			b, err = receiveBackup(ctx, cc, w)
-			return leader.ExplainUnknown(ctx, cc, err)
+			return err
 		})
 	})
 	return b, errs.Wrap(err, op, file)

@@ -96,7 +96,7 @@ func (c *Client) RemoveFiles(ctx context.Context, files []*Entry) (removed []boo
 		defer cancel()
 		reply, err := api.NewWriteServiceClient(cc).RemoveFiles(ctx, r)
 		copy(removed, reply.GetRemoved())
-		return leader.ExplainUnknown(ctx, cc, err)
+		return err
 	})
 	return removed, errs.WrapOnce(err, op, dir)
 }
@@ -191,6 +191,6 @@ func (c *Client) askWrites(ctx context.Context, op, path string, ask func(contex
 		return err
 	}
 	return c.masters.CallFor(ctx, c.lookTimeout(), op, path, func(ctx context.Context, cc *grpc.ClientConn) error {
-		return leader.ExplainUnknown(ctx, cc, ask(ctx, api.NewWriteServiceClient(cc), []byte(path)))
+		return ask(ctx, api.NewWriteServiceClient(cc), []byte(path))
 	})
 }

@@ -287,7 +287,7 @@ func TestWatchJob(t *testing.T) {
 }
 
 // TestJobFailures: each name is given once, also where another leader begins
-// its list anew, and an older master has none.
+// its list anew.
 func TestJobFailures(t *testing.T) {
 	c := newCluster(t, 0)
 	failed := func(paths ...string) (all []*api.JobFailure) {

@@ -102,7 +102,7 @@ func countersOf(c *api.Counters) Counters {
 		UFSRequests: requests, PageHits: c.GetPageHits(), PageMisses: c.GetPageMisses(),
 		ChecksumErrors: c.GetChecksumErrors(), EvictedBytes: c.GetEvictedBytes(),
 		OpensPassthrough: c.GetOpensPassthrough(), OpensCopy: c.GetOpensCopy(), RecoveryFiles: c.GetRecoveryFiles(),
-		UFSBytesForReads: c.FetchedForReads(), PassthroughBytes: c.GetPassthroughBytes(),
+		UFSBytesForReads: c.GetUfsBytesForReads(), PassthroughBytes: c.GetPassthroughBytes(),
 		BytesWritten: c.GetBytesWritten(), Commits: c.GetCommits(), CommitErrors: c.GetCommitErrors(),
 	}
 }

@@ -7,7 +7,6 @@ import (
 	"millrace/api"
 )
 
-// TestTimesOfEntries: a master says all of a time, an older one its milliseconds.
 func TestTimesOfEntries(t *testing.T) {
 	t.Parallel()
 	for _, tc := range []struct {

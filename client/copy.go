@@ -7,7 +7,6 @@ import (
 	"google.golang.org/grpc"
 
 	"millrace/api"
-	"millrace/client/internal/leader"
 )
 
 // CopySpec says what a copy job copies.
@@ -51,10 +50,6 @@ func (c *Client) StartCopy(ctx context.Context, job Copy) (id string, _ error) {
 			return "", err
 		}
 	}
-	start := api.JobServiceClient.StartCopy
-	if job.MaxDelete != nil || job.BackupDir != "" || job.IgnoreETags {
-		start = api.JobServiceClient.StartCopyWithOptions
-	}
 	r := &api.StartCopyRequest{
 		Copy: &api.CopySpec{
 			Source: []byte(source), Target: []byte(target), Delete: job.Delete,
@@ -63,9 +58,9 @@ func (c *Client) StartCopy(ctx context.Context, job Copy) (id string, _ error) {
 		Options: job.Options.proto(), Every: job.Every, IdempotencyKey: rand.Text(),
 	}
 	err = c.masters.Call(ctx, "copy", source, func(ctx context.Context, cc *grpc.ClientConn) error {
-		reply, err := start(api.NewJobServiceClient(cc), ctx, r)
+		reply, err := api.NewJobServiceClient(cc).StartCopy(ctx, r)
 		id = reply.GetId()
-		return leader.ExplainUnknown(ctx, cc, err)
+		return err
 	})
 	return id, err
 }

@@ -32,7 +32,7 @@ func (c *Client) edit(ctx context.Context, op, p string, r *api.EditRequest) (e 
 			began := time.Now()
 			e, err = c.editAt(ctx, cc, r)
 			long = r.GetFound() != nil && time.Since(began) > c.cfg.RetryFor.Std()
-			return leader.ExplainUnknown(ctx, cc, err)
+			return err
 		})
 		if _, outside := errors.AsType[*rpcerr.Outside](err); outside || !long || errs.KindOf(err) != errs.Unavailable {
 			break

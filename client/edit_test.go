@@ -3,7 +3,6 @@ package client
 import (
 	"errors"
 	"net"
-	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -56,14 +55,5 @@ func TestEditIsRepeatedWithWhatWasFound(t *testing.T) {
 	}
 	if err := c.Remove(t.Context(), "/f", RemoveOptions{}); err != nil || c.Known("/f") != nil {
 		t.Errorf("it failed, or the client still believes in the file: %v", err)
-	}
-}
-
-func TestEditAtOlderMaster(t *testing.T) {
-	m := newFakeMaster()
-	m.serve(t, "127.0.0.1:0")
-	_, err := dial(t, []string{m.addr}).Mkdir(t.Context(), "/d", MkdirOptions{})
-	if !errors.Is(err, ErrUnsupported) || !strings.Contains(err.Error(), "upgrade all masters") {
-		t.Error(err)
 	}
 }

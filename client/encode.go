@@ -25,8 +25,7 @@ type EncodeProgress struct {
 
 // Encode has the native files at and below a path erasure-coded, whatever their age, and returns
 // when none is pending. It calls progress, which may be nil, now and then. Only ctx bounds the
-// wait; the encoding goes on without the caller. It is for administrators, and ErrUnsupported
-// while a member of the cluster runs an earlier release.
+// wait; the encoding goes on without the caller. It is for administrators.
 func (c *Client) Encode(ctx context.Context, p string, progress func(EncodeProgress)) (last EncodeProgress, _ error) {
 	const op = "encode"
 	p, err := clean(op, p)
@@ -38,7 +37,7 @@ func (c *Client) Encode(ctx context.Context, p string, progress func(EncodeProgr
 				r, err = stream.Recv()
 			}
 			if err != nil {
-				return leader.ExplainUnknown(ctx, cc, err)
+				return err
 			}
 			for ; err == nil; r, err = stream.Recv() {
 				last = EncodeProgress{r.GetEncodedBytes(), r.GetPendingBytes(), r.GetWritingBytes(), r.GetUnreadableBytes(), r.GetOtherBytes()}

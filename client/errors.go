@@ -46,8 +46,11 @@ var (
 	// it cannot help. It is fs.ErrInvalid as well.
 	ErrInvalid error = errs.Invalid
 	// ErrUnsupported says that this cluster or this under-store does not offer
-	// what was asked for, perhaps because a member runs an older release.
+	// what was asked for.
 	ErrUnsupported error = errs.Unsupported
+	// ErrIncompatible says that the cluster speaks another protocol number. Build the program
+	// again with the SDK of the cluster's version.
+	ErrIncompatible error = errs.Incompatible
 	// ErrPermission says that the under-store or Millrace refuses access. The user's
 	// grants, or the keys and rights of the under-store mount, need a look, not the
 	// program. It is fs.ErrPermission as well.

@@ -14,7 +14,7 @@ func TestErrorKinds(t *testing.T) {
 	exported := []error{
 		ErrNotFound, ErrPermission, ErrStale, ErrInvalid, ErrExists, ErrNotDir, ErrIsDir, ErrNotEmpty, ErrNoSpace, ErrNotLeader,
 		ErrCorrupt, ErrUnavailable, ErrThrottled, ErrTimeout, ErrCanceled, ErrUnsupported, ErrReadOnly, ErrNotCached, ErrBusy, ErrInternal,
-		ErrCrossStore,
+		ErrCrossStore, ErrIncompatible,
 	}
 	kinds := 0
 	for kind := errs.Unknown + 1; kind.String() != errs.Unknown.String(); kind++ {

@@ -60,7 +60,6 @@ type fakeMaster struct {
 	keys       []string
 	counters   map[string]*api.Counters
 	builds     map[string]*api.Build // of clients
-	older      bool                  // it does not know all calls
 	looks      []string              // paths of Stats that asked for a look
 	seen       []uint64
 	jobs       []*api.Job              // what WatchJob streams; it is cut after each
@@ -218,9 +217,6 @@ func (m *fakeMaster) List(r *api.ListRequest, s grpc.ServerStreamingServer[api.L
 	list, leftOut, cut, valid := m.listing, m.leftOut, m.cutAfter, m.validMS
 	m.cutAfter = 0
 	part := r.GetPart()
-	if m.older {
-		part = nil
-	}
 	m.mu.Unlock()
 	if part != nil {
 		list = partOf(list, part)
@@ -235,7 +231,7 @@ func (m *fakeMaster) List(r *api.ListRequest, s grpc.ServerStreamingServer[api.L
 				entries = entries[1:]
 			}
 		}
-		reply := &api.ListReply{Entries: entries, ValidMs: valid, InPart: part != nil}
+		reply := &api.ListReply{Entries: entries, ValidMs: valid}
 		for j, e := range all[:min(n+1, len(all))] { // what is left out before the next message is told at the end of this one
 			o := leftOut[string(e.GetPath())]
 			if o == nil || !r.GetWithLeftOut() || j == 0 && i > 0 || bytes.Compare(e.GetPath(), r.GetStartAfter()) <= 0 {
@@ -306,11 +302,11 @@ func (m *fakeMaster) WatchJob(_ *api.WatchJobRequest, s grpc.ServerStreamingServ
 	return errs.E(errs.Unavailable, "watch", "", errors.New("cut"))
 }
 
-func (m *fakeMaster) JobFailures(ctx context.Context, r *api.JobFailuresRequest) (*api.JobFailuresReply, error) {
+func (m *fakeMaster) JobFailures(_ context.Context, r *api.JobFailuresRequest) (*api.JobFailuresReply, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if len(m.failures) == 0 {
-		return m.UnimplementedJobServiceServer.JobFailures(ctx, r)
+		return &api.JobFailuresReply{List: r.GetList()}, nil
 	}
 	reply := m.failures[0]
 	m.failures = m.failures[1:]

@@ -125,7 +125,7 @@ func (f *File) ReadAt(p []byte, off int64) (int, error) {
 // can serve, it tries again until ctx ends or Config.ReadRetryFor has passed.
 // errs.Stale means that this version cannot be read any more.
 func (f *File) ReadAtContext(ctx context.Context, p []byte, off int64) (int, error) {
-	n, _, err := f.read(ctx, p, off, lendNothing)
+	n, _, err := f.read(ctx, p, off, false)
 	return n, err
 }
 
@@ -140,11 +140,11 @@ func (f *File) ReadAtContext(ctx context.Context, p []byte, off int64) (int, err
 // or gets fewer than n bytes from it, calls ReadAtContext for the rest: that finds
 // them elsewhere if the local disk fails.
 func (f *File) ReadOrLend(ctx context.Context, p []byte, off int64) (n int, l *Loan, err error) {
-	return f.read(ctx, p, off, lendAll)
+	return f.read(ctx, p, off, true)
 }
 
 // read answers all reads. Bytes that it may lend are left where they are.
-func (f *File) read(ctx context.Context, p []byte, off int64, lend lending) (n int, l *Loan, err error) {
+func (f *File) read(ctx context.Context, p []byte, off int64, lend bool) (n int, l *Loan, err error) {
 	switch {
 	case f.closed.Load():
 		return 0, nil, errs.E(errs.Invalid, "read", f.entry.Path, fs.ErrClosed)
@@ -163,7 +163,7 @@ func (f *File) read(ctx context.Context, p []byte, off int64, lend lending) (n i
 		f.c.written.served.Add(int64(len(p)))
 		return copy(p, data[off:]), nil, atEnd
 	}
-	if from, at, ok := f.local.Read(p, off, lend == lendAll); ok {
+	if from, at, ok := f.local.Read(p, off, lend); ok {
 		if from != nil {
 			l = &Loan{from: from, off: at}
 		}
@@ -198,7 +198,7 @@ func (f *File) read(ctx context.Context, p []byte, off int64, lend lending) (n i
 // readPieces fills p from as many workers as own it, trying again until the
 // time is over. It returns how many bytes from the front are filled. What is
 // one piece may be lent.
-func (f *File) readPieces(ctx context.Context, until time.Time, p []byte, off int64, lend lending) (n int, l *Loan, err error) {
+func (f *File) readPieces(ctx context.Context, until time.Time, p []byte, off int64, lend bool) (n int, l *Loan, err error) {
 	g := f.entry.geometry()
 	whole := block.Extent{Offset: off, Length: int64(len(p))}
 	if first := nextPiece(g, whole); first == whole {
@@ -220,7 +220,7 @@ func (f *File) readPieces(ctx context.Context, until time.Time, p []byte, off in
 		rest = block.Extent{Offset: one.e.End(), Length: rest.End() - one.e.End()}
 		group.Go(func() error {
 			start := one.e.Offset - off
-			_, one.err = f.readPiece(ctx, until, p[start:start+one.e.Length], one.e.Offset, lendNothing)
+			_, one.err = f.readPiece(ctx, until, p[start:start+one.e.Length], one.e.Offset, false)
 			return nil
 		})
 	}
@@ -237,7 +237,7 @@ func (f *File) readPieces(ctx context.Context, until time.Time, p []byte, off in
 }
 
 // readPiece fills p with bytes of one block, or lends the partial file that has them.
-func (f *File) readPiece(ctx context.Context, until time.Time, p []byte, off int64, lend lending) (*Loan, error) {
+func (f *File) readPiece(ctx context.Context, until time.Time, p []byte, off int64, lend bool) (*Loan, error) {
 	piece := route.Piece{Block: uint32(f.entry.geometry().BlockOf(off)), Offset: off, Buf: p}
 	partial := f.local.Partial(len(p))
 	if partial == nil {
@@ -245,7 +245,7 @@ func (f *File) readPiece(ctx context.Context, until time.Time, p []byte, off int
 	}
 	piece.Worker, piece.Mark = partial.Source()
 	err := f.remote.ReadPiece(ctx, until, &piece)
-	if err == nil && piece.InPlace && lend != lendNothing {
+	if err == nil && piece.InPlace && lend {
 		base, _ := partial.Extent()
 		return &Loan{from: partial, off: base + off}, nil
 	}

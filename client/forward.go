@@ -23,7 +23,7 @@ type (
 
 // Forward has the leader send a request to the S3 server of its path. A request that changes
 // something is sent at most once; after an error it may have had its effect, unless that is
-// ErrUnsupported. That is the error for other under-stores, and for a leader of an earlier release.
+// ErrUnsupported. That is the error for other under-stores.
 func (c *Client) Forward(ctx context.Context, r S3Request) (S3Reply, error) {
 	spec, repeat := r.Op.Spec(), leader.Always
 	if spec.Writes {
@@ -39,7 +39,7 @@ func (c *Client) Forward(ctx context.Context, r S3Request) (S3Reply, error) {
 		ctx, cancel := context.WithTimeout(ctx, subtreeTimeout) // a copy takes as long as its object is large
 		defer cancel()
 		reply, err = api.NewWriteServiceClient(cc).Forward(ctx, request)
-		return leader.ExplainUnknown(ctx, cc, err)
+		return err
 	})
 	return wire.ToS3Reply(reply), errs.WrapOnce(err, string(r.Op), r.Path)
 }

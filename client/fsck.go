@@ -43,8 +43,7 @@ type WorkerCopy struct {
 	Shards bool `json:"shards,omitempty"`
 }
 
-// Copies says where the copies of a native file are. It is ErrUnsupported while an earlier release
-// leads the masters.
+// Copies says where the copies of a native file are.
 func (c *Client) Copies(ctx context.Context, p string) (Copies, error) {
 	const op = "find the copies of"
 	p, err := clean(op, p)
@@ -54,7 +53,7 @@ func (c *Client) Copies(ctx context.Context, p string) (Copies, error) {
 	var r *api.CopiesReply
 	err = c.masters.Call(ctx, op, p, func(ctx context.Context, cc *grpc.ClientConn) (err error) {
 		r, err = api.NewFsckServiceClient(cc).Copies(ctx, &api.CopiesRequest{Path: []byte(p)})
-		return leader.ExplainUnknown(ctx, cc, err)
+		return err
 	})
 	all := Copies{Wanted: int(r.GetWanted()), Usable: int(r.GetUsable()), Workers: []WorkerCopy{}, Bytes: r.GetBytes(), Partial: r.GetPartial()}
 	all.EncodedBytes, all.SavedBytes, all.InlineBytes = r.GetEncodedBytes(), r.GetSavedBytes(), r.GetInlineBytes()
@@ -146,7 +145,7 @@ func (s *FsckSummary) Sound() bool {
 
 // Fsck verifies the trees and segments of native under-stores while they are in use, and calls
 // found with each finding; an error of found ends it. Only ctx bounds how long it takes. It is for
-// administrators, and ErrUnsupported while an earlier release leads the masters.
+// administrators.
 func (c *Client) Fsck(ctx context.Context, o FsckOptions, found func(FsckFinding) error) (_ FsckSummary, err error) {
 	const op = "fsck"
 	if o.Path != "" {
@@ -166,7 +165,7 @@ func (c *Client) Fsck(ctx context.Context, o FsckOptions, found func(FsckFinding
 			reply, err = stream.Recv()
 		}
 		if err != nil {
-			return leader.ExplainUnknown(ctx, cc, err)
+			return err
 		}
 		s, broken = followFsck(ctx, stream, reply, found)
 		return nil

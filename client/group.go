@@ -23,7 +23,7 @@ type GroupMember struct {
 	// and has no vote yet) or "waiting" (to be added).
 	State        string `json:"state"`
 	AppliedIndex uint64 `json:"applied_index"` // of the last entry of the Raft log that it has applied
-	Version      string `json:"version"`       // of its program; empty: unknown, or an older one
+	Version      string `json:"version"`       // of its program; empty: unknown
 }
 
 // Masters lists the group of the masters, in the order of their IDs.

@@ -44,7 +44,6 @@ type clientState struct {
 	Session   session.Stamp
 	Held      []uint64 // inodes and contents
 	LockGroup uint64
-	Recording bool
 	Files     []fileState
 	Writers   iter.Seq[writerState] // gob skips it, and it follows the rest
 }
@@ -75,7 +74,7 @@ func (c *Client) Suspend(k *Locker) *Handover {
 	c.suspended.Store(true)
 	_ = c.Close() // of connections that are needed no more
 	h := &Handover{c: c, numbers: make(map[any]int)}
-	h.state = clientState{Session: c.trees.session.Last(), Held: c.trees.open.list(), Recording: c.writers.recording.Load()}
+	h.state = clientState{Session: c.trees.session.Last(), Held: c.trees.open.list()}
 	if k != nil {
 		h.state.LockGroup = k.group
 	}
@@ -124,7 +123,7 @@ func (c *Client) Restore(from *gob.Decoder, descriptors []*os.File, k *Locker) (
 
 func (h *Handover) continueSession(k *Locker) {
 	h.c.trees.session.Continue(h.state.Session)
-	if h.c.writers.noteRecording(h.state.Recording); k != nil {
+	if k != nil {
 		k.group = h.state.LockGroup
 	}
 	h.c.crash.recordSession(h.state.Session.Session, k)

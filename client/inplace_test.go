@@ -146,26 +146,23 @@ func TestReadInPlace(t *testing.T) {
 	}
 	// Left where they are.
 	p := make([]byte, shortcircuit.MinLend)
-	n, d, err := f.ReadInPlace(t.Context(), p, 12_345)
+	n, d, err := f.ReadOrLend(t.Context(), p, 12_345)
 	if err != nil || n != shortcircuit.MinLend || d == nil || !bytes.Equal(p, make([]byte, shortcircuit.MinLend)) {
 		t.Fatalf("%d bytes in %v, %v", n, d, err)
 	}
-	base, _ := d.Extent()
 	if err := f.Close(); err != nil { // a use goes on
 		t.Fatal(err)
 	}
-	if _, err := unix.Pread(d.FD(), p, base+12_345); err != nil || !bytes.Equal(p, want[12_345:][:shortcircuit.MinLend]) {
+	if _, err := unix.Pread(d.FD(), p, d.Offset()); err != nil || !bytes.Equal(p, want[12_345:][:shortcircuit.MinLend]) {
 		t.Errorf("other bytes are there, %v", err)
 	}
-	if err := d.Close(); err != nil {
-		t.Fatal(err)
-	}
+	d.Release()
 	f = openFilling(t, c, "/a", want)
-	n, d, err = f.ReadInPlace(t.Context(), p, length-10)
+	n, d, err = f.ReadOrLend(t.Context(), p, length-10)
 	if !errors.Is(err, io.EOF) || n != 10 || d != nil || !bytes.Equal(p[:10], want[length-10:]) {
 		t.Errorf("at the end: %d bytes in %v, %v", n, d, err)
 	}
-	if n, d, err := f.ReadInPlace(t.Context(), make([]byte, 5<<20), 0); err != nil || n != 5<<20 || d != nil {
+	if n, d, err := f.ReadOrLend(t.Context(), make([]byte, 5<<20), 0); err != nil || n != 5<<20 || d != nil {
 		t.Errorf("several pieces: %d bytes in %v, %v", n, d, err)
 	}
 	if err := f.Close(); err != nil {

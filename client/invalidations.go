@@ -77,8 +77,7 @@ func (v *invalidations) apply(index uint64, n Notice) {
 	v.entries.invalidated.Add(n.Paths, n.Trees)
 }
 
-// run follows the log until ctx ends, at one master after the other. Those of an earlier
-// release refuse, and are asked again since they may be upgraded.
+// run follows the log until ctx ends, at one master after the other.
 func (v *invalidations) run(ctx context.Context) {
 	var backoff retry.Backoff
 	if v.subscriber != "" {

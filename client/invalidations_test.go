@@ -33,7 +33,7 @@ func (m *noticeMaster) Follow(s grpc.BidiStreamingServer[api.FollowRequest, api.
 	}
 }
 
-// TestNoticesResumeAtAnotherMaster has a master of an earlier release, one that falls
+// TestNoticesResumeAtAnotherMaster has a master that refuses, one that falls
 // silent, and one that has the rest.
 func TestNoticesResumeAtAnotherMaster(t *testing.T) {
 	t.Parallel()

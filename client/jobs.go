@@ -146,8 +146,7 @@ func (c *Client) JobFailures(id string) *JobFailures {
 }
 
 // Next returns names that were not given yet, in the order in which they came,
-// and none when there are no more for the time being. Masters of a release that
-// names nothing have none.
+// and none when there are no more for the time being.
 func (f *JobFailures) Next(ctx context.Context) ([]JobFailure, error) {
 	for {
 		var reply *api.JobFailuresReply
@@ -155,9 +154,6 @@ func (f *JobFailures) Next(ctx context.Context) ([]JobFailure, error) {
 			reply, err = api.NewJobServiceClient(cc).JobFailures(ctx, &api.JobFailuresRequest{Id: f.id, List: f.list, After: f.after})
 			return err
 		})
-		if errs.KindOf(err) == errs.Unsupported {
-			return nil, nil
-		}
 		if err != nil {
 			return nil, err
 		}

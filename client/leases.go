@@ -22,7 +22,7 @@ const (
 	renewalTimeout = 3 * time.Second
 	// leaveTimeout bounds the call by which changes need not wait for that.
 	leaveTimeout = 250 * time.Millisecond
-	// joinPause follows a refusal, as by a cluster with older masters.
+	// joinPause follows a refusal.
 	joinPause = time.Second
 )
 

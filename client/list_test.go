@@ -3,7 +3,6 @@ package client
 import (
 	"errors"
 	"fmt"
-	"strings"
 	"testing"
 	"time"
 
@@ -65,32 +64,6 @@ func TestPartIsResumed(t *testing.T) {
 				t.Errorf("%+v, cut after %d messages: %v, %s", tc.o, cut, err, diff)
 			}
 		}
-	}
-}
-
-// TestPartFromOlderMaster: a master that answers with the whole list is not believed.
-func TestPartFromOlderMaster(t *testing.T) {
-	c := newCluster(t, 0)
-	cl := c.dial(t)
-	c.master.set(func() { c.master.older = true })
-	if got, err := keysOf(t, cl, ListOptions{Limit: 3}); len(got) > 0 || err != nil {
-		t.Errorf("an empty directory: %q, %v", got, err)
-	}
-	keys := longList(c.master)
-	for _, o := range []ListOptions{{Ordered: true}, {Limit: 1}, {Prefix: "f"}, {After: "/d/f001"}, {Recursive: true, Limit: 1}, {Recursive: true, Prefix: "f"}} {
-		got, err := keysOf(t, cl, o)
-		if len(got) > 0 || !errors.Is(err, errs.Unsupported) || !strings.Contains(fmt.Sprint(err), "upgrade all masters") {
-			t.Errorf("%+v: %q, %v", o, got, err)
-		}
-	}
-	// What it knows works as before.
-	for _, o := range []ListOptions{{}, {Recursive: true, Ordered: true}} {
-		if got, err := keysOf(t, cl, o); len(got) != len(keys) || err != nil {
-			t.Errorf("%+v: %q, %v", o, got, err)
-		}
-	}
-	if got, err := keysOf(t, cl, ListOptions{Recursive: true, After: keys[30]}); len(got) != len(keys)-31 || err != nil {
-		t.Errorf("after %s: %q, %v", keys[30], got, err)
 	}
 }
 

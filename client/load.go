@@ -5,15 +5,12 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
-	"reflect"
 	"slices"
-	"strings"
 	"time"
 
 	"google.golang.org/grpc"
 
 	"millrace/api"
-	"millrace/client/internal/leader"
 	"millrace/internal/errs"
 	"millrace/internal/glob"
 )
@@ -78,26 +75,12 @@ func (c *Client) StartLoad(ctx context.Context, l Load) (id string, err error) {
 		}
 		r.Paths, timeout = nil, listTimeout
 	}
-	plain := len(r.List) == 0 && l.Every == "" && !l.OnChange && reflect.ValueOf(l.Options).IsZero()
-	err = c.masters.CallFor(ctx, timeout, "submit load job", "", func(ctx context.Context, cc *grpc.ClientConn) (err error) {
-		id, err = startLoad(ctx, cc, r, plain)
+	err = c.masters.CallFor(ctx, timeout, "submit load job", "", func(ctx context.Context, cc *grpc.ClientConn) error {
+		reply, err := api.NewJobServiceClient(cc).StartLoad(ctx, r)
+		id = reply.GetId()
 		return err
 	})
 	return id, err
-}
-
-// startLoad asks one master. A plain load has nothing but paths and globs: an older leader
-// is asked for it in its own words, and takes globs for names.
-func startLoad(ctx context.Context, cc *grpc.ClientConn, r *api.StartLoadRequest, plain bool) (string, error) {
-	jobs := api.NewJobServiceClient(cc)
-	if !plain || len(r.GetGlobs()) > 0 {
-		reply, err := jobs.StartLoad(ctx, r)
-		if !plain || errs.KindOf(err) != errs.Unsupported || !strings.Contains(err.Error(), "unknown method") {
-			return reply.GetId(), leader.ExplainUnknown(ctx, cc, err)
-		}
-	}
-	reply, err := jobs.SubmitLoad(ctx, &api.SubmitLoadRequest{Paths: slices.Concat(r.GetGlobs(), r.GetPaths()), IdempotencyKey: r.GetIdempotencyKey()})
-	return reply.GetId(), err
 }
 
 // loadPaths cleans the paths of a load, and says how long they are together.
@@ -125,7 +108,7 @@ func (c *Client) putList(ctx context.Context, paths [][]byte) (parts []string, e
 		err := c.masters.Call(ctx, "send list of paths", "", func(ctx context.Context, cc *grpc.ClientConn) error {
 			reply, err := api.NewJobServiceClient(cc).PutList(ctx, &api.PutListRequest{Paths: paths[:n]})
 			parts = append(parts, reply.GetParts()...)
-			return leader.ExplainUnknown(ctx, cc, err)
+			return err
 		})
 		if err != nil {
 			return nil, err
@@ -142,7 +125,7 @@ func (c *Client) RetryJob(ctx context.Context, id string) (retry string, err err
 	err = c.masters.CallFor(ctx, listTimeout, "retry load job", id, func(ctx context.Context, cc *grpc.ClientConn) error {
 		reply, err := api.NewJobServiceClient(cc).RetryJob(ctx, r)
 		retry = reply.GetId()
-		return leader.ExplainUnknown(ctx, cc, err)
+		return err
 	})
 	return retry, err
 }
@@ -160,6 +143,6 @@ func (c *Client) SetJob(ctx context.Context, id string, l JobLimits) error {
 	}
 	return c.masters.Call(ctx, "change load job", id, func(ctx context.Context, cc *grpc.ClientConn) error {
 		_, err := api.NewJobServiceClient(cc).SetJob(ctx, &api.SetJobRequest{Id: id, Bandwidth: l.Bandwidth, Concurrency: l.Concurrency})
-		return leader.ExplainUnknown(ctx, cc, err)
+		return err
 	})
 }

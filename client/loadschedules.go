@@ -8,7 +8,6 @@ import (
 	"google.golang.org/grpc"
 
 	"millrace/api"
-	"millrace/client/internal/leader"
 )
 
 // Schedule is a load that is done again and again, by one job at a time.
@@ -46,7 +45,7 @@ func (c *Client) Schedules(ctx context.Context) ([]Schedule, error) {
 			}
 			out = append(out, s)
 		}
-		return leader.ExplainUnknown(ctx, cc, err)
+		return err
 	})
 	return out, err
 }
@@ -58,7 +57,7 @@ func (c *Client) RemoveSchedule(ctx context.Context, id string) (lastJob string,
 	err = c.masters.Call(ctx, "remove schedule", id, func(ctx context.Context, cc *grpc.ClientConn) error {
 		reply, err := api.NewJobServiceClient(cc).RemoveSchedule(ctx, r)
 		lastJob = reply.GetLastJob()
-		return leader.ExplainUnknown(ctx, cc, err)
+		return err
 	})
 	return lastJob, err
 }

@@ -1,7 +1,6 @@
 package client
 
 import (
-	"context"
 	"sync/atomic"
 
 	"millrace/client/internal/shortcircuit"
@@ -40,47 +39,4 @@ func (l *Loan) Release() {
 	if !l.released.Swap(true) {
 		_ = l.from.Close() // was only read
 	}
-}
-
-// lending says which local files a read may lend.
-type lending int
-
-const (
-	lendNothing lending = iota
-	lendPartial         // those that are still filling
-	lendAll
-)
-
-// Filling is a descriptor of the local file into which a worker of this host is fetching a
-// version. It holds the bytes of the read that returned it, and may lack others.
-//
-// Deprecated: use File.ReadOrLend and Loan.
-type Filling struct{ partial *shortcircuit.Partial }
-
-// FD returns the number of the descriptor, good until Close.
-func (d *Filling) FD() int { return d.partial.FD() }
-
-// Extent says which bytes of the local file are the version.
-func (d *Filling) Extent() (base, length int64) { return d.partial.Extent() }
-
-// IsFresh is false: the file's worker is asked for each read.
-func (d *Filling) IsFresh() bool { return false }
-
-// Count does nothing: the worker counts these bytes.
-func (d *Filling) Count(int64) {}
-
-// Close must be called once.
-func (d *Filling) Close() error { return d.partial.Close() }
-
-// ReadInPlace is ReadOrLend that lends only files which are still filling. If d is not nil,
-// the n bytes at off are in it and not in p, and the caller closes it.
-//
-// Deprecated: use ReadOrLend.
-func (f *File) ReadInPlace(ctx context.Context, p []byte, off int64) (n int, d *Filling, err error) {
-	n, l, err := f.read(ctx, p, off, lendPartial)
-	if l != nil {
-		partial, _ := l.from.(*shortcircuit.Partial)
-		d = &Filling{partial}
-	}
-	return n, d, err
 }

@@ -9,7 +9,6 @@ import (
 
 	"millrace/api"
 	"millrace/api/wire"
-	"millrace/client/internal/leader"
 	"millrace/internal/filelock"
 	"millrace/internal/session"
 )
@@ -53,7 +52,7 @@ func (c *Client) Locks(ctx context.Context, path string) (all []HeldLock, err er
 		var reply *api.ListLocksReply
 		err := c.masters.Call(ctx, "list locks", path, func(ctx context.Context, cc *grpc.ClientConn) (err error) {
 			reply, err = api.NewLockServiceClient(cc).ListLocks(ctx, &api.ListLocksRequest{Path: []byte(path), After: cursor})
-			return leader.ExplainUnknown(ctx, cc, err)
+			return err
 		})
 		if err != nil {
 			return nil, err

@@ -31,8 +31,7 @@ type described struct {
 // "content-type", "x-amz-meta-NAME" and their like. Files of other under-stores have none.
 //
 // Workers cache them with the object's bytes, so that it is best called after a read. If they
-// are not cached and the object has been replaced, the error is ErrStale. It is ErrUnsupported
-// if the worker is of an earlier release.
+// are not cached and the object has been replaced, the error is ErrStale.
 func (f *File) Metadata(ctx context.Context, o MetadataOptions) (map[string]string, error) {
 	e, cache := f.entry, f.c.entries
 	if d, ok := cache.described.Get(e.FileID); ok && cache.stillDescribes(d, e, o) {

@@ -9,7 +9,6 @@ import (
 	"io"
 	"iter"
 	"path"
-	"strings"
 	"time"
 
 	"google.golang.org/grpc"
@@ -93,9 +92,6 @@ func (c *Client) Stat(ctx context.Context, p string, o StatOptions) (*Entry, err
 
 // List streams what is at a path, in bounded memory. It yields an error once
 // and ends. A list that is cut by a change of the leader is resumed.
-//
-// Ordered, Prefix and Limit, and After of a list that is not recursive, are
-// ErrUnsupported as long as an earlier release leads the masters.
 func (c *Client) List(ctx context.Context, p string, o ListOptions) iter.Seq2[*Entry, error] {
 	return func(yield func(*Entry, error) bool) {
 		p, err := clean("list", p)
@@ -257,7 +253,7 @@ func (l *lister) open(ctx, attempt context.Context, cc *grpc.ClientConn) (*api.L
 	case l.o.inPart():
 		after := cmp.Or(l.resume, l.o.After)
 		req.Part = &api.ListPart{Prefix: []byte(l.o.Prefix), After: []byte(after), Limit: int64(max(l.o.Limit-l.given, 0))}
-		req.StartAfter = nil // an older master would take it for a mistake
+		req.StartAfter = nil
 	case l.given == 0:
 		req.Prefetch = int64(l.o.Prefetch)
 	case l.o.Recursive:
@@ -270,11 +266,7 @@ func (l *lister) open(ctx, attempt context.Context, cc *grpc.ClientConn) (*api.L
 		return nil, err
 	}
 	l.stream = stream
-	reply, err := l.recv(l.c.lookTimeout())
-	if err == nil && l.o.inPart() && !reply.GetInPart() {
-		return nil, leader.TooOld(attempt, cc)
-	}
-	return reply, err
+	return l.recv(l.c.lookTimeout())
 }
 
 // recv returns the next batch, if one comes in time.
@@ -400,9 +392,6 @@ func (c *Client) AddUFS(ctx context.Context, p, uri string, options map[string]s
 		if err == nil {
 			out = mountOf(reply.GetMount())
 			out.Warnings = reply.GetWarnings()
-		} else if uri == "native:" && strings.Contains(err.Error(), "want a URI like") { // as releases without it answer
-			return errs.E(errs.Unsupported, "", "", errors.New("the master that leads runs an earlier version that has no native under-stores")).
-				WithHint("upgrade all masters and workers; millrace status shows what they run")
 		}
 		return err
 	})
@@ -427,18 +416,10 @@ func (c *Client) Status(ctx context.Context) (*Status, error) {
 	var out *Status
 	err := c.masters.Call(ctx, "status", "", func(ctx context.Context, cc *grpc.ClientConn) error {
 		reply, err := api.NewClusterServiceClient(cc).Status(ctx, &api.StatusRequest{})
-		if err != nil {
-			return err
+		if err == nil {
+			out = statusOf(reply)
 		}
-		first := out == nil
-		out = statusOf(reply)
-		if first && len(out.Builds) == 0 {
-			return leader.Redirect(ctx, cc)
-		}
-		return nil
+		return err
 	})
-	if out != nil {
-		return out, nil
-	}
-	return nil, err
+	return out, err
 }

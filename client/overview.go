@@ -10,7 +10,6 @@ import (
 	"google.golang.org/grpc"
 
 	"millrace/api"
-	"millrace/client/internal/leader"
 )
 
 // Activity is what the cluster has read and written lately.
@@ -21,8 +20,7 @@ type Activity struct {
 	ReadLatency Percentiles `json:"read_latency"`
 	UFSLatency  Percentiles `json:"ufs_latency"`
 	// Since is when the leader was started: it knows nothing earlier. Steps before LeaderSince
-	// may lack what clients read from local files. Until is its time now. An older leader tells
-	// none of the three.
+	// may lack what clients read from local files. Until is its time now.
 	Since       time.Time        `json:"since,omitzero"`
 	LeaderSince time.Time        `json:"leader_since,omitzero"`
 	Until       time.Time        `json:"until,omitzero"`
@@ -78,7 +76,7 @@ type ActivityStep struct {
 
 // ActivityOptions say what ActivityWith returns.
 type ActivityOptions struct {
-	Period  time.Duration // at most 24 hours; 0, and with an older leader: 15 minutes
+	Period  time.Duration // at most 24 hours; 0: 15 minutes
 	Workers bool
 }
 
@@ -92,7 +90,7 @@ func (c *Client) ActivityWith(ctx context.Context, o ActivityOptions) (Activity,
 	var reply *api.ActivityReply
 	err := c.masters.Call(ctx, "ask for the activity", "", func(ctx context.Context, cc *grpc.ClientConn) (err error) {
 		reply, err = api.NewOverviewServiceClient(cc).Activity(ctx, &api.ActivityRequest{PeriodMs: o.Period.Milliseconds(), Workers: o.Workers})
-		return leader.ExplainUnknown(ctx, cc, err)
+		return err
 	})
 	out := Activity{
 		StepMillis: reply.GetStepMs(), ReadLatency: percentilesOf(reply.GetReadLatency()), UFSLatency: percentilesOf(reply.GetUfsLatency()),
@@ -109,9 +107,6 @@ func (c *Client) ActivityWith(ctx context.Context, o ActivityOptions) (Activity,
 
 func stepOf(s *api.ActivityStep) ActivityStep {
 	missed := s.GetUfsBytesForReads()
-	if s != nil && s.UfsBytesForReads == nil { // an older leader
-		missed = s.GetUfsBytesRead()
-	}
 	return ActivityStep{
 		Start: timeOrZero(s.GetStartMs()), BytesServed: s.GetBytesServed(), BytesHit: max(s.GetBytesServed()-missed, 0),
 		UFSBytesRead: s.GetUfsBytesRead(), UFSBytesForReads: missed, RemoteBytes: s.GetRemoteBytes(), UFSBytesForRemote: s.GetUfsBytesForRemote(),
@@ -130,7 +125,7 @@ type MountPlace struct{ Host, Point, Path string }
 
 // ReaderStatus is a process that reads from the cluster.
 type ReaderStatus struct {
-	Kind             string `json:"kind"` // "mount", "gateway" or "program"; an older mount is a program
+	Kind             string `json:"kind"` // "mount", "gateway" or "program"
 	Host             string `json:"host"`
 	At               string `json:"at"`   // the mount point, or the gateway's socket
 	Path             string `json:"path"` // of the namespace, which a mount shows
@@ -153,7 +148,7 @@ func (c *Client) listReaders(ctx context.Context, r *api.ListReadersRequest) ([]
 	var first *api.ListReadersReply
 	err := c.masters.Call(ctx, "list readers", "", func(ctx context.Context, cc *grpc.ClientConn) (err error) {
 		first, err = api.NewOverviewServiceClient(cc).ListReaders(ctx, r)
-		return leader.ExplainUnknown(ctx, cc, err)
+		return err
 	})
 	if err != nil {
 		return nil, err
@@ -215,7 +210,7 @@ func (c *Client) CachedAt(ctx context.Context, p string) (Cached, error) {
 	var reply *api.CachedAtReply
 	err = c.masters.CallLong(ctx, c.cfg.CallTimeout.Std(), op, p, func(ctx context.Context, cc grpc.ClientConnInterface) (err error) {
 		reply, err = api.NewOverviewServiceClient(cc).CachedAt(ctx, &api.CachedAtRequest{Path: []byte(p)})
-		return leader.ExplainUnknown(ctx, cc, err)
+		return err
 	})
 	out := Cached{Workers: []WorkerShare{}, Partial: reply.GetPartial()}
 	for _, w := range reply.GetWorkers() {

@@ -2,7 +2,6 @@ package client
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"iter"
 	"slices"
@@ -12,7 +11,6 @@ import (
 	"google.golang.org/grpc"
 
 	"millrace/api"
-	"millrace/client/internal/leader"
 	"millrace/internal/errs"
 	"millrace/internal/text"
 )
@@ -247,7 +245,7 @@ func (c *Client) ImportAttributes(ctx context.Context, p string) (sum Imported, 
 		var reply *api.ImportAttributesReply
 		err := c.masters.Call(ctx, op, p, func(ctx context.Context, cc *grpc.ClientConn) (err error) {
 			reply, err = api.NewPendingServiceClient(cc).ImportAttributes(ctx, r)
-			return leader.ExplainUnknown(ctx, cc, err)
+			return err
 		})
 		sum = Imported{sum.Objects + reply.GetObjects(), sum.Imported + reply.GetImported()}
 		if r.After = reply.GetCursor(); len(r.GetAfter()) == 0 {
@@ -256,16 +254,10 @@ func (c *Client) ImportAttributes(ctx context.Context, p string) (sum Imported, 
 	}
 }
 
-// callPending calls the leader's PendingService. A leader of a release without it has nothing
-// pending, so that is no error.
+// callPending calls the leader's PendingService.
 func (c *Client) callPending(ctx context.Context, op, p string, f func(context.Context, api.PendingServiceClient) error) error {
 	return c.masters.Call(ctx, op, p, func(ctx context.Context, cc *grpc.ClientConn) error {
-		err := f(ctx, api.NewPendingServiceClient(cc))
-		explained := leader.ExplainUnknown(ctx, cc, err)
-		if errs.KindOf(explained) == errs.Unsupported && !errors.Is(explained, err) {
-			return nil
-		}
-		return explained
+		return f(ctx, api.NewPendingServiceClient(cc))
 	})
 }
 

@@ -128,28 +128,6 @@ func TestDiscardPendingIsRepeatedUntilItIsDone(t *testing.T) {
 	}
 }
 
-// An older master has nothing pending, but only if it leads.
-func TestNothingIsPendingUnderAnOlderLeader(t *testing.T) {
-	older := newFakeMaster()
-	older.serve(t, "127.0.0.1:0")
-	cl := dial(t, []string{older.addr})
-	if err := cl.Flush(t.Context(), "/", FlushOptions{}); err != nil {
-		t.Error(err)
-	}
-	for c, err := range cl.Pending(t.Context(), "/") {
-		t.Errorf("%v, %v", c, err)
-	}
-	if n, err := cl.DiscardPending(t.Context(), "/", DiscardOptions{}); n != 0 || err != nil {
-		t.Errorf("%d, %v", n, err)
-	}
-	f := &fakePending{flushes: []*api.FlushReply{{Done: true, Failed: []*api.PendingKey{{}}}}}
-	addr := f.serve(t)[0]
-	older.set(func() { older.leader = addr })
-	if err := cl.Flush(t.Context(), "/", FlushOptions{}); !errors.Is(err, ErrPermission) {
-		t.Errorf("through an older follower: %v", err)
-	}
-}
-
 func TestFlushFailsIfOthersFailuresFillTheReply(t *testing.T) {
 	f := &fakePending{flushes: []*api.FlushReply{{Done: true, MoreFailed: true}}}
 	if err := dial(t, f.serve(t)).Flush(t.Context(), "/", FlushOptions{}); err == nil {

@@ -65,9 +65,6 @@ func (c *Client) recoveryFilesOf(ctx context.Context, worker block.WorkerID) (fi
 		d, r := c.aboutRecovery(&RecoveryFile{ID: after, Worker: string(worker)}, api.DraftOp_DRAFT_OP_LIST)
 		r.Length = blockio.MaxWriteData
 		reply, err := d.try(ctx, r, nil, within(salvageFor))
-		if errors.Is(err, errs.Invalid) || errors.Is(err, errs.Unsupported) { // an older worker, which keeps nothing
-			return files, nil
-		}
 		if err != nil || len(reply.GetRecovery()) == 0 {
 			return files, err
 		}

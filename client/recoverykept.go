@@ -2,7 +2,6 @@ package client
 
 import (
 	"context"
-	"errors"
 	"io"
 	"strconv"
 	"strings"
@@ -32,9 +31,6 @@ func (t *Trees) listKept(ctx context.Context, after uint64) (page []*api.KeptVer
 		page = reply.GetKept()
 		return err
 	})
-	if errors.Is(err, errs.Unsupported) { // an older master, which keeps nothing
-		return nil, nil
-	}
 	return page, err
 }
 

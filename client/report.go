@@ -12,7 +12,6 @@ import (
 
 	"millrace/api"
 	"millrace/client/internal/leader"
-	"millrace/internal/feature"
 )
 
 const (
@@ -97,7 +96,7 @@ func (r *reporter) sendReport(ctx context.Context, counts *api.Counters, age tim
 	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
 	defer cancel()
 	req := &api.ReportClientRequest{
-		ClientId: r.id, Counters: counts, Build: &api.Build{Version: r.cfg.Version, Features: feature.Names()},
+		ClientId: r.id, Counters: counts, Build: &api.Build{Version: r.cfg.Version},
 		PassedBytes: r.passedBytes.Load(), AgeMs: max(age.Milliseconds(), 1),
 	}
 	if m := r.cfg.Mount; m != nil {

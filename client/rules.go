@@ -6,14 +6,11 @@ import (
 	"maps"
 	"path"
 	"slices"
-	"strings"
 	"time"
 
 	"google.golang.org/grpc"
 
 	"millrace/api"
-	"millrace/client/internal/leader"
-	"millrace/internal/errs"
 )
 
 // rulesTimeout is how long a call about rules may go without progress. The leader asks all workers and
@@ -145,17 +142,10 @@ func (c *Client) RulesAt(ctx context.Context, p string) (out RulesInForce, err e
 	return out, err
 }
 
-// callRules calls the leader. It is errs.Unsupported if that is too old for rules.
+// callRules calls the leader.
 func (c *Client) callRules(ctx context.Context, op, p string, call func(context.Context, api.RulesServiceClient) error) error {
 	return c.masters.CallLong(ctx, rulesTimeout, op, p, func(ctx context.Context, cc grpc.ClientConnInterface) error {
-		err := call(ctx, api.NewRulesServiceClient(cc))
-		if errs.KindOf(err) != errs.Unsupported || !strings.Contains(err.Error(), "unknown service") {
-			return err
-		}
-		if err := leader.Redirect(ctx, cc); err != nil {
-			return err
-		}
-		return leader.TooOld(ctx, cc)
+		return call(ctx, api.NewRulesServiceClient(cc))
 	})
 }
 

@@ -14,8 +14,7 @@ import (
 // maxPartChecksums is what fits into a commit, in bytes: SHA-256 for any number of parts.
 const maxPartChecksums = maxPieces * 32
 
-// S3Upload says how an S3 client has uploaded a file. A native file keeps it until its bytes change,
-// unless a master or its worker is of an earlier release.
+// S3Upload says how an S3 client has uploaded a file. A native file keeps it until its bytes change.
 type S3Upload struct {
 	// ETag is the MD5 sum of the bytes, or that of the parts' sums with "-" and their number. It has no quotes.
 	ETag string

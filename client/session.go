@@ -9,7 +9,6 @@ import (
 
 	"millrace/api"
 	"millrace/client/internal/dirlease"
-	"millrace/client/internal/leader"
 	"millrace/internal/session"
 	"millrace/internal/wait"
 )
@@ -26,7 +25,7 @@ type openInodes struct {
 func newTrees(c *Client) *Trees {
 	call := func(ctx context.Context, attempt session.Attempt) error {
 		return c.masters.Call(ctx, "change", "", func(ctx context.Context, cc *grpc.ClientConn) error {
-			return leader.ExplainUnknown(ctx, cc, attempt(ctx, cc))
+			return attempt(ctx, cc)
 		})
 	}
 	acquire := func(ctx context.Context, cc *grpc.ClientConn) (uint64, error) {
@@ -95,7 +94,6 @@ func (t *Trees) renew(ctx context.Context) error {
 			t.leases.Leave()
 			reply, err = sessions.Renew(ctx, &api.RenewRequest{Session: id, Open: t.open.list(), Takeover: token})
 		}
-		t.c.writers.noteRecording(reply.GetRecording())
 		t.reviewTruncations(reply.GetTruncations())
 		return reply.GetExpired(), err
 	})

@@ -14,7 +14,6 @@ import (
 	"google.golang.org/grpc"
 
 	"millrace/api"
-	"millrace/client/internal/leader"
 	"millrace/internal/errs"
 )
 
@@ -113,7 +112,7 @@ type SnapshotPlan struct {
 
 func (s Snapshots) call(ctx context.Context, op, p string, f func(context.Context, api.SnapshotServiceClient) error) error {
 	return s.c.masters.CallFor(ctx, s.c.lookTimeout(), op, p, func(ctx context.Context, cc *grpc.ClientConn) error {
-		return leader.ExplainUnknown(ctx, cc, f(ctx, api.NewSnapshotServiceClient(cc)))
+		return f(ctx, api.NewSnapshotServiceClient(cc))
 	})
 }
 

@@ -47,8 +47,7 @@ type SyncFailure struct {
 
 // Sync has the file or tree at a path listed again. When it returns, neither this client
 // nor the mounts and gateways that have acknowledged use metadata of it from before the
-// call. Only ctx bounds how long the listing takes. It is ErrUnsupported while a master
-// runs an earlier release.
+// call. Only ctx bounds how long the listing takes.
 func (c *Client) Sync(ctx context.Context, p string) (Synced, error) {
 	p, err := clean("sync", p)
 	if err != nil {
@@ -59,7 +58,7 @@ func (c *Client) Sync(ctx context.Context, p string) (Synced, error) {
 		ctx, stop := longcall.Follow(ctx, cc)
 		defer stop()
 		reply, err = api.NewNoticeServiceClient(cc).Sync(ctx, &api.SyncRequest{Path: []byte(p)})
-		return leader.ExplainUnknown(ctx, cc, err)
+		return err
 	})
 	if err != nil {
 		return Synced{}, errs.WrapOnce(err, "sync", p)
@@ -75,8 +74,7 @@ type ExpireOptions struct {
 }
 
 // Expire makes this client's next lookup or listing of a path ask the under-store. Unlike Sync
-// it lists nothing, leaves other clients alone, and needs only the right to read. It is
-// ErrUnsupported while an earlier release leads the masters.
+// it lists nothing, leaves other clients alone, and needs only the right to read.
 func (c *Client) Expire(ctx context.Context, p string, o ExpireOptions) error {
 	p, err := clean("expire", p)
 	if err != nil {
@@ -86,7 +84,7 @@ func (c *Client) Expire(ctx context.Context, p string, o ExpireOptions) error {
 	defer c.entries.invalidateTrees(p)
 	return c.masters.Call(ctx, "expire", p, func(ctx context.Context, cc *grpc.ClientConn) error {
 		_, err := api.NewNamespaceServiceClient(cc).Expire(ctx, &api.ExpireRequest{Path: []byte(p), Recursive: o.Recursive})
-		return leader.ExplainUnknown(ctx, cc, err)
+		return err
 	})
 }
 

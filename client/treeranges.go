@@ -10,7 +10,7 @@ import (
 	"millrace/internal/errs"
 )
 
-// Ranges of the files in a tree. A change is ErrUnsupported while a master is of an earlier release.
+// Ranges of the files in a tree.
 
 // Reserve has the holes in a range of a writer's file count against the quota until they are written.
 func (t *Trees) Reserve(w *Writer, e block.Extent) (*Entry, error) {

@@ -262,11 +262,7 @@ func (t *Trees) Make(ctx context.Context, at Name, n NewInode) (*Entry, error) {
 	if n.Unnamed {
 		made.Type, made.Unnamed = 0, true
 	}
-	e, err := seen(t.changeAt(ctx, at, &api.TreeOp{Change: &api.TreeOp_Make{Make: made}}))
-	if n.Unnamed && errors.Is(err, errs.Invalid) { // as from an earlier release
-		err = errs.Errorf(errs.Unsupported, "the leader makes no file without a name here: %s", err.Error())
-	}
-	return e, err
+	return seen(t.changeAt(ctx, at, &api.TreeOp{Change: &api.TreeOp_Make{Make: made}}))
 }
 
 // Link gives an inode another name.

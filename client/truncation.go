@@ -2,7 +2,6 @@ package client
 
 import (
 	"context"
-	"errors"
 	"sync"
 	"time"
 
@@ -45,18 +44,15 @@ func (r *rewriters) byInode() map[uint64][]func() {
 // Empty is O_TRUNC for a writer of OpenWriter whose Entry is the newest version. The file keeps its bytes
 // until the next commit of any writer, and for good if this one ends before that. awaited, which must not
 // block, is called while another mount waits for that commit.
-//
-// While the cluster has members of earlier releases, it is Writer.Truncate.
 func (t *Trees) Empty(w *Writer, awaited func()) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if err := w.quiesce(); err != nil {
 		return err
 	}
-	e, ordered := w.Entry(), true
+	e := w.Entry()
 	if e.Size > 0 && w.rewrite.pending == nil {
-		err := t.beginTruncation(w, awaited)
-		if ordered = err == nil; !ordered && !errors.Is(err, errs.Unsupported) {
+		if err := t.beginTruncation(w, awaited); err != nil {
 			return errs.WrapOnce(err, "truncate", w.path)
 		}
 	}
@@ -64,7 +60,7 @@ func (t *Trees) Empty(w *Writer, awaited func()) error {
 		return err
 	}
 	if w.synced = 0; e.Size > 0 {
-		w.baseLength, w.depends = 0, ordered
+		w.baseLength, w.depends = 0, true
 		w.resize(0)
 	}
 	return nil

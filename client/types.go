@@ -170,9 +170,7 @@ func (o *ListOptions) check(p string) error {
 	}
 }
 
-// inPart reports whether masters are asked for a part of the list, or for its order,
-// which those of earlier releases do not know. They do know where a recursive list
-// begins.
+// inPart reports whether masters are asked for a part of the list, or for its order.
 func (o *ListOptions) inPart() bool {
 	return o.Prefix != "" || o.Limit > 0 || !o.Recursive && (o.Ordered || o.After != "")
 }
@@ -274,11 +272,9 @@ type Status struct {
 	Workers   []WorkerStatus `json:"workers"`
 	UFS       []UFSMount     `json:"ufs"`
 	Counters  Counters       `json:"counters"`
-	// Builds are the versions that members run, that of most of them first. It is
-	// empty if an older master answered.
+	// Builds are the versions that members run, that of most of them first.
 	Builds []BuildCount `json:"builds"`
-	// Features are those that were used, the first one first: versions that lack
-	// one of them cannot come back.
+	// Features name what the masters' state may hold that some release cannot read.
 	Features []UsedFeature `json:"features"`
 	// LeftOut is what lists of under-stores left out lately, as far as the
 	// master that answered made them: the leader makes most.
@@ -330,7 +326,7 @@ type UFSTrouble struct {
 
 // BuildCount says how many members run one version.
 type BuildCount struct {
-	Version string `json:"version"` // empty: they do not say, as older ones
+	Version string `json:"version"` // empty: they do not say
 	Masters int64  `json:"masters"`
 	Workers int64  `json:"workers"`
 	Clients int64  `json:"clients"` // mounts and SDK processes of the last 30 s
@@ -355,8 +351,8 @@ type MasterStatus struct {
 	ID      string `json:"id"`
 	Address string `json:"address"` // gRPC
 	State   string `json:"state"`   // "leader", "follower", "candidate"
-	Version string `json:"version"` // empty: unknown, or an older one
-	// HTTPAddress is where it serves metrics. It is empty if an older master answered.
+	Version string `json:"version"` // empty: unknown
+	// HTTPAddress is where it serves metrics.
 	HTTPAddress string `json:"http_address,omitempty"`
 }
 
@@ -368,9 +364,9 @@ type WorkerStatus struct {
 	HTTPAddress string       `json:"http_address"` // of its metrics and health checks
 	State       string       `json:"state"`        // "live", "suspect", "lost", "draining"
 	Tiers       []TierStatus `json:"tiers"`
-	Version     string       `json:"version"` // empty: unknown, or an older one
+	Version     string       `json:"version"` // empty: unknown
 	// OpenFiles counts those that are being written through it. TakesWrites is false once it knows of its drain.
-	// Both are as of its last heartbeat; earlier releases report neither.
+	// Both are as of its last heartbeat.
 	OpenFiles   int64 `json:"open_files"`
 	TakesWrites bool  `json:"takes_writes"`
 	// Duplicate is the address of a second process that runs with this ID, and is refused.

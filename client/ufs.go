@@ -43,7 +43,7 @@ func (c *Client) SetUFS(ctx context.Context, p string, options map[string]string
 			out.Warnings = reply.GetWarnings()
 			out.Behind = append(out.Behind, reply.GetBehind()...)
 		}
-		return leader.ExplainUnknown(ctx, cc, err)
+		return err
 	})
 	return out, err
 }

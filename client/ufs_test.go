@@ -3,6 +3,7 @@ package client
 import (
 	"context"
 	"errors"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -11,21 +12,14 @@ import (
 
 	"millrace/api"
 	"millrace/internal/errs"
-	"millrace/internal/feature"
-	"millrace/internal/size"
+	"millrace/internal/protocol"
 )
 
 func (m *fakeMaster) Status(context.Context, *api.StatusRequest) (*api.StatusReply, error) {
-	if m.older {
-		return &api.StatusReply{}, nil
-	}
 	return &api.StatusReply{Builds: []*api.BuildCount{{Version: "v7"}}}, nil
 }
 
 func (m *fakeMaster) SetUFS(_ context.Context, r *api.SetUFSRequest) (*api.SetUFSReply, error) {
-	if m.older { // what gRPC says then
-		return nil, errs.E(errs.Unsupported, "", "", errors.New("unknown method SetUFS for service millrace.v1.UFSService"))
-	}
 	if err := m.begin(); err != nil {
 		return nil, err
 	}
@@ -33,13 +27,12 @@ func (m *fakeMaster) SetUFS(_ context.Context, r *api.SetUFSRequest) (*api.SetUF
 	return &api.SetUFSReply{Mount: &api.UFSMount{Id: 1, Path: r.GetPath(), Options: r.GetOptions()}, Behind: []string{"w"}}, nil
 }
 
-// TestSetUFS asks masters of which some are older: the one that leads decides.
+// TestSetUFS is repeated with the same key, past a master of another protocol.
 func TestSetUFS(t *testing.T) {
 	older, leader := newFakeMaster(), newFakeMaster()
-	older.older = true
+	older.failNext = slices.Repeat([]error{protocol.Check(protocol.Own(), protocol.Peer{Number: protocol.Unnumbered})}, 100)
 	older.serve(t, "127.0.0.1:0")
 	leader.serve(t, "127.0.0.1:0")
-	older.set(func() { older.leader = leader.addr })
 	cl := dial(t, []string{older.addr, leader.addr})
 	leader.failNext = []error{errs.E(errs.Unavailable, "", "", nil)}
 	got, err := cl.SetUFS(t.Context(), "/m/", map[string]string{"ttl": "5s"})
@@ -51,10 +44,9 @@ func TestSetUFS(t *testing.T) {
 		t.Errorf("idempotency keys %q", leader.keys)
 	}
 
-	older.set(func() { older.leader = "" })
 	_, err = dial(t, []string{older.addr}).SetUFS(t.Context(), "/m", nil)
-	if !errors.Is(err, errs.Unsupported) || !strings.Contains(err.Error(), "runs an earlier version") || !strings.Contains(err.Error(), "upgrade all masters") {
-		t.Errorf("the leader is older: %v", err)
+	if !errors.Is(err, errs.Incompatible) || !strings.Contains(err.Error(), older.addr) {
+		t.Errorf("it is the only one: %v", err)
 	}
 }
 
@@ -70,31 +62,10 @@ func TestClientAnnounces(t *testing.T) {
 			t.Fatal("it said nothing")
 		}
 	}
-	if got.GetVersion() != "v7" || !cmp.Equal(got.GetFeatures(), feature.Names()) {
+	if got.GetVersion() != "v7" {
 		t.Errorf("it said %v", got)
 	}
 	if v := moduleVersion(); v == "" || strings.ContainsAny(v, "()") {
 		t.Errorf("version %q", v)
-	}
-}
-
-// TestStatusOfOlderMaster: an older master that does not lead says less than the
-// leader, which is asked then; if that does not answer, it will do.
-func TestStatusOfOlderMaster(t *testing.T) {
-	older, leader := newFakeMaster(), newFakeMaster()
-	older.older = true
-	older.serve(t, "127.0.0.1:0")
-	stop := leader.serve(t, "127.0.0.1:0")
-	older.set(func() { older.leader = leader.addr })
-	for _, builds := range []int{1, 0} {
-		st, err := dial(t, []string{older.addr}, func(c *Config) {
-			if builds == 0 { // only a leader that is gone is given up
-				c.RetryFor = size.Duration(time.Second)
-			}
-		}).Status(t.Context())
-		if err != nil || len(st.Builds) != builds {
-			t.Errorf("got %+v, %v, want %d builds", st, err, builds)
-		}
-		stop()
 	}
 }

@@ -44,7 +44,7 @@ type failover struct {
 	bound     bool       // to its worker, for good
 	broken    error      // why the current attempt has ended; nil if it has not
 	mayHave   bool       // a savepoint
-	recording bool       // see DraftReply, at commitAt
+	recording bool       // the masters record that commit by its ref
 	inTree    bool       // surely
 	stayUntil time.Time  // no other worker has taken it, so it does not leave its own before
 	commitAt  time.Time  // when a commit was first sent whose outcome is not known; else zero
@@ -172,7 +172,6 @@ func (f *failover) send(ctx context.Context, r *api.DraftRequest, data []byte) (
 	if err != nil {
 		return reply, err
 	}
-	f.c.writers.noteRecording(reply.GetRecording() || reply.GetSaved() > 0)
 	if f.inTree = f.inTree || reply.GetResumable(); op != api.DraftOp_DRAFT_OP_READ {
 		f.bound = f.bound || !reply.GetResumable()
 	}
@@ -188,8 +187,8 @@ func (f *failover) prepareCommit(r *api.DraftRequest, data []byte) []byte {
 	}
 	r.Commit.Repeated = r.GetCommit().GetRepeated() || f.mustCompare
 	if f.commitAt.IsZero() {
-		f.commitAt = time.Now().Round(0)                                                       // the wall clock also runs while a host is suspended
-		f.recording = f.c.writers.recording.Load() && (f.inTree || !r.GetCommit().GetStrict()) // write=through records nothing
+		f.commitAt = time.Now().Round(0)                     // the wall clock also runs while a host is suspended
+		f.recording = f.inTree || !r.GetCommit().GetStrict() // write=through records nothing
 	}
 	if f.committed {
 		return nil

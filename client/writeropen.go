@@ -48,7 +48,7 @@ type WriteOptions struct {
 	// Provisional has a new file in an existing native or write-back directory appear at the open, empty. Others can then
 	// change its attributes, rename it or remove it; a commit after a removal is ErrNotFound. Before its first
 	// commit it is not uploaded, and it is removed if the writer ends or is gone for a minute. This has no effect
-	// together with Keep, IfVersion, Pieces or Through, or while the cluster has members of earlier releases.
+	// together with Keep, IfVersion, Pieces or Through.
 	Provisional bool
 }
 
@@ -122,8 +122,7 @@ func (w *Writer) look(ctx context.Context) error {
 	}
 	e, reply, err := w.c.awaitOpenWrite(ctx, w.path, &api.OpenWriteRequest{Holder: holder, User: w.user, Fresh: fresh, Through: w.o.Through})
 	w.entry.Store(e)
-	w.treeTag, w.inTree = string(reply.GetTreeTag()), reply.GetRecording()
-	w.c.writers.noteRecording(reply.GetRecording())
+	w.treeTag, w.inTree = string(reply.GetTreeTag()), reply.GetInTree()
 	switch {
 	case err != nil:
 		return err

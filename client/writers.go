@@ -9,7 +9,6 @@ import (
 	"os"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -44,7 +43,6 @@ type writers struct {
 	slots          *fairshare.Slots // one for each of open
 	buffers, large *writebuf.Pool
 	journals       writebuf.Budget
-	recording      atomic.Bool // see DraftReply
 
 	mu   sync.Mutex
 	open map[*Writer]bool // whether it has a slot: one that was handed over may not
@@ -95,8 +93,6 @@ func (s *writers) leave(w *Writer) {
 	}
 	delete(s.open, w)
 }
-
-func (s *writers) noteRecording(reported bool) { s.recording.CompareAndSwap(false, reported) }
 
 // takeSlot returns the slot for a new draft.
 func (s *writers) takeSlot() slot {

@@ -70,7 +70,7 @@ func codeOf(kind errs.Kind) codes.Code {
 		return codes.Aborted
 	case errs.NoSpace:
 		return codes.ResourceExhausted
-	case errs.Unavailable, errs.NotLeader, errs.Throttled:
+	case errs.Unavailable, errs.NotLeader, errs.Throttled, errs.Incompatible:
 		return codes.Unavailable
 	case errs.Timeout, errs.Canceled:
 		return codes.DeadlineExceeded

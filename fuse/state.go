@@ -25,13 +25,10 @@ const (
 	ownFiles
 )
 
-// StateFormat returns the format that Suspend writes. Resume reads it, and all before it.
-//
-// It is encoding/gob, which goes by the names of fields: testdata/state.txt lists those that must stay. The
-// number rises with a field that an older binary must not ignore.
-func StateFormat() int { return 1 }
-
 // state is all that a mount knows and the kernel relies on. It has no caches.
+//
+// It is encoded by encoding/gob, which goes by the names of fields: testdata/state.txt lists those that must stay.
+// protocol.Number rises with a field that an earlier binary must not ignore.
 type state struct {
 	Terms   terms
 	Paths   pathfs.Saved

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"millrace/client"
+	"millrace/internal/protocol"
 )
 
 // describe returns what encoding/gob goes by. Types of the released API and of the kernel do not change.
@@ -41,8 +42,8 @@ func describe(t reflect.Type, indent string) string {
 // A field that is renamed would be lost silently in an upgrade.
 func TestStateKeepsItsFields(t *testing.T) {
 	ofClient, _ := reflect.TypeFor[client.Handover]().FieldByName("state")
-	got := fmt.Sprintf("format %d\nmount %s\nclient %s\n", StateFormat(), describe(reflect.TypeFor[state](), "\t"), describe(ofClient.Type, "\t"))
+	got := fmt.Sprintf("protocol %d\nmount %s\nclient %s\n", protocol.Number, describe(reflect.TypeFor[state](), "\t"), describe(ofClient.Type, "\t"))
 	if want, err := os.ReadFile("testdata/state.txt"); string(want) != got {
-		t.Errorf("testdata/state.txt may only get new lines, and has to be (%v):\n%s", err, got)
+		t.Errorf("testdata/state.txt may only get new lines while the protocol number stays, and has to be (%v):\n%s", err, got)
 	}
 }

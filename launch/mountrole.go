@@ -141,7 +141,7 @@ func RunMount(ctx context.Context, s *Settings, d Deps, p MountPlan) error {
 		} else if checks {
 			return n.passCheck(p.DataDir)
 		}
-		if err := d.Process.Take(ctx, p.DataDir, fuse.StateFormat()); err != nil {
+		if err := d.Process.Take(ctx, p.DataDir); err != nil {
 			return errs.Wrap(err, "take over", p.Point)
 		}
 	}

@@ -16,6 +16,7 @@ import (
 	"millrace/internal/daemon"
 	"millrace/internal/errs"
 	"millrace/internal/nspath"
+	"millrace/internal/protocol"
 	"millrace/internal/security"
 	"millrace/internal/session"
 	"millrace/internal/upgrade"
@@ -53,16 +54,27 @@ func Remount(ctx context.Context, point, binary, options string) (version string
 	return o.Version, o.Pause, err
 }
 
-func checkFormat(written, readable int) error {
-	if written > readable {
-		return errs.Errorf(errs.Unsupported, "the mount's state has format %d, and this binary reads up to %d", written, readable).WithHint("unmount to go back to it")
+// checkHandover refuses to pass a mount between two protocol numbers. Its state has the format of its number,
+// and its cluster would refuse the successor.
+func checkHandover(running, successor protocol.Peer) error {
+	if running.Number == successor.Number {
+		return nil
 	}
-	return nil
+	return errs.Errorf(errs.Incompatible, "the mount speaks %v, and the new binary %v", running, successor).
+		WithHint("unmount it, upgrade the cluster, and mount it again")
+}
+
+// checkPredecessor fails in a process that was started as a check by one of another protocol number.
+func checkPredecessor(p *upgrade.Process) error {
+	if p.Checking() == 0 {
+		return nil
+	}
+	return checkHandover(protocol.Peer{Number: p.Checking()}, protocol.Own())
 }
 
 // passCheck ends a process that was started as a check. It looks for what would fail the old binary too.
 func (n *node) passCheck(dataDir string, roles ...security.Role) error {
-	err := checkFormat(n.deps.Process.Checking(), fuse.StateFormat())
+	var err error
 	if daemon.Running(dataDir) == nil {
 		err = errs.Errorf(errs.Invalid, "the data directory has changed to %s", dataDir)
 	}
@@ -189,9 +201,9 @@ func (r *remounts) suspend(ctx context.Context, from *upgrade.Conn, request upgr
 	switch err = r.mount.CheckOptions(request.Options); {
 	case err != nil:
 	case request.Binary != "":
-		err = r.deps.Process.Check(ctx, request.Binary, fuse.StateFormat())
+		err = r.deps.Process.Check(ctx, request.Binary)
 	case r.alone:
-		err = checkFormat(fuse.StateFormat(), request.Format)
+		err = checkHandover(protocol.Own(), protocol.Peer{Number: cmp.Or(request.Protocol, protocol.Unnumbered)})
 	default:
 		err = errs.Errorf(errs.Unsupported, "the mount is a part of `millrace up`")
 	}

@@ -69,6 +69,9 @@ const LeastFiles = 64
 // newNode prepares this process to run as a daemon: it survives the loss of its terminal or log
 // reader, and its heap respects the container's memory limit.
 func newNode(s *Settings, d Deps) (*node, error) {
+	if err := checkPredecessor(d.Process); err != nil {
+		return nil, err
+	}
 	limit, err := OpenFilesLimit()
 	if err != nil {
 		return nil, err

@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// TestTimes: clients are told all of a time, and older ones its milliseconds.
+// TestTimes: a time is sent as milliseconds and a rest.
 func TestTimes(t *testing.T) {
 	t.Parallel()
 	for _, tc := range []struct {

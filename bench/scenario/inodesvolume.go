@@ -16,7 +16,6 @@ import (
 	"millrace/cachemaster/fsm"
 	"millrace/cachemaster/tree"
 	"millrace/client"
-	"millrace/internal/feature"
 	"millrace/ufs"
 )
 
@@ -96,7 +95,6 @@ func (v *volume) fillOffline(ctx context.Context, n int) error {
 	if err != nil {
 		return err
 	}
-	err = useFeatures(store, feature.Checksums, feature.WAL)
 	for i := 0; i < n && err == nil; i += dirFiles {
 		err = errors.Join(v.apply(store, i, min(i+dirFiles, n)), context.Cause(ctx))
 	}
@@ -110,14 +108,6 @@ func (v *volume) fillOffline(ctx context.Context, n int) error {
 	fmt.Fprintf(os.Stderr, "recovered after %.0f s\n", time.Since(start).Seconds())
 	v.client, err = v.master.serve(ctx)
 	return err
-}
-
-// useFeatures activates what a new cluster does after a minute. Otherwise the measurements would be
-// those of a master that adds checksums to its records after an upgrade.
-func useFeatures(store *fsm.Store, names ...string) error {
-	return applyEntries(store, len(names), func(i int) ([]byte, error) {
-		return fsm.Command{UseFeature: &fsm.UsedFeature{Name: names[i]}}.Encode()
-	})
 }
 
 // apply makes a range of files.

@@ -37,8 +37,8 @@ func Write(d rig.Dataset, threads int) Workload {
 	return Steps(func(ctx context.Context, t *Turn) error { return t.Measure(ctx, Size(d), writer(ctx, t, d, threads)) }, Compare(d))
 }
 
-// Settle has Millrace write a file, and wait for a time. The first write to a new cluster activates features, of
-// which its workers hear within two seconds.
+// Settle has Millrace write a file, and wait for a time. The workers of a new cluster learn within two seconds
+// that the masters take small writes.
 func Settle(pause time.Duration) Workload {
 	return func(ctx context.Context, t *Turn) error {
 		if t.Kind != score.Ours {

@@ -5,7 +5,6 @@ import (
 
 	"millrace/api"
 	"millrace/cachemaster/tree"
-	"millrace/internal/nspath"
 )
 
 // Bounds of the replicated state.
@@ -74,8 +73,3 @@ func (c Command) changes() (all []change) {
 	}
 	return all
 }
-
-// Below reports whether path is dir or lies below it. Both are clean.
-//
-// Deprecated: it is no longer used.
-func Below(path, dir string) bool { return dir == "/" || nspath.Within(path, dir) }

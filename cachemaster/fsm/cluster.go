@@ -11,7 +11,8 @@ type clusterTable struct{}
 
 func (clusterTable) changes(c *Command) []change {
 	return slices.Concat(
-		on(c.Bootstrap, bootstrap), on(c.RegisterMaster, registerMaster), on(c.RemoveMaster, removeMaster), on(c.UseFeature, useFeature),
+		on(c.Bootstrap, bootstrap), on(c.RegisterMaster, registerMaster), on(c.RemoveMaster, removeMaster),
+		on(c.UseFeature, useFeature), on(c.UseFeatures, useFeatures),
 	)
 }
 

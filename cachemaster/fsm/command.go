@@ -39,13 +39,12 @@ type Command struct {
 	SubmitJob      *SubmitJob      `json:"submit_job,omitempty"`
 	ProgressJob    *ProgressJob    `json:"progress_job,omitempty"`
 
-	// Older builds stop on these. They are proposed only when every master has
-	// announced that it knows them, all but the first, and AddUFS.ID, only after their
-	// features were used.
-	UseFeature *UsedFeature `json:"use_feature,omitempty"`
-	SetUFS     *SetUFS      `json:"set_ufs,omitempty"`
-	PostNotice *PostNotice  `json:"post_notice,omitempty"`
-	ChangeRule *ChangeRule  `json:"change_rule,omitempty"`
+	UseFeature  *UsedFeature `json:"use_feature,omitempty"` // in the logs of earlier releases
+	UseFeatures *UseFeatures `json:"use_features,omitempty"`
+
+	SetUFS     *SetUFS     `json:"set_ufs,omitempty"`
+	PostNotice *PostNotice `json:"post_notice,omitempty"`
+	ChangeRule *ChangeRule `json:"change_rule,omitempty"`
 
 	SetJob         *SetJob         `json:"set_job,omitempty"`
 	MarkSchedule   *MarkSchedule   `json:"mark_schedule,omitempty"`
@@ -79,11 +78,11 @@ type AddUFS struct {
 	Freshness Freshness         `json:"freshness"`
 	TTLMillis int64             `json:"ttl_ms"`
 	// ID is that of an earlier mount of the same under-store, whose cached pages the
-	// new one is to have; 0 for a new ID. Older builds stop on it.
+	// new one is to have; 0 for a new ID.
 	ID uint64 `json:"id,omitempty"`
-	// Native makes an empty tree for it. Older builds stop on it.
+	// Native makes an empty tree for it.
 	Native *Native `json:"native,omitempty"`
-	// Indexed is as in Mount. Older builds stop on it.
+	// Indexed is as in Mount.
 	Indexed bool `json:"indexed,omitempty"`
 	// Back makes a tree for write=back.
 	Back *Native `json:"back,omitempty"`
@@ -180,7 +179,10 @@ func (c Command) validate() error {
 		return errs.E(errs.Invalid, "check command", "", fmt.Errorf("idempotency key of %d bytes, at most %d are allowed", len(c.Key), maxKeyLength))
 	}
 	if c.UseFeature != nil {
-		return c.UseFeature.known()
+		return knownFeatures(*c.UseFeature)
+	}
+	if c.UseFeatures != nil {
+		return knownFeatures(c.UseFeatures.Features...)
 	}
 	return nil
 }

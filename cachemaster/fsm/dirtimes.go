@@ -10,8 +10,6 @@ import (
 	"go.etcd.io/bbolt"
 
 	"millrace/cachemaster/internal/records"
-	"millrace/internal/errs"
-	"millrace/internal/feature"
 )
 
 // The modification times of directories in object stores are too many to be copied with
@@ -108,9 +106,6 @@ func (dirTimeTable) load(tx *bbolt.Tx, s *State) error {
 }
 
 func setDirTimes(s *State, w writer, _ uint64, c *SetDirTimes) Result {
-	if !s.Uses(feature.DirTimes) {
-		return Result{Err: errs.E(errs.Internal, "set times of directories", "", fmt.Errorf("the feature %s was not announced", feature.DirTimes))}
-	}
 	w.update(func(tx *bbolt.Tx) error { return raiseDirTimes(tx, c.Times, MaxDirTimes) })
 	for _, t := range c.Times {
 		if t.Time > 0 {

@@ -5,8 +5,6 @@ import (
 	"testing"
 
 	"go.etcd.io/bbolt"
-
-	"millrace/internal/feature"
 )
 
 func TestDirTimesAreBoundedAndKept(t *testing.T) {
@@ -23,11 +21,7 @@ func TestDirTimesAreBoundedAndKept(t *testing.T) {
 		}
 	}
 	set := func(times ...DirTime) Command { return Command{SetDirTimes: &SetDirTimes{Times: times}} }
-	if r, _ := s.Apply(entries(t, 1, set(DirTime{a, 99}))[0]).(Result); r.Err == nil {
-		t.Error("times were taken before the feature was used")
-	}
-	mustApply(t, s, entries(t, 2, Command{UseFeature: &UsedFeature{Name: feature.DirTimes}},
-		set(DirTime{a, 10}, DirTime{b, 20}), set(DirTime{a, 30}, DirTime{b, 5}))...)
+	mustApply(t, s, entries(t, 1, set(DirTime{a, 10}, DirTime{b, 20}), set(DirTime{a, 30}, DirTime{b, 5}))...)
 	want(s, map[DirID]int64{a: 30, b: 20, never: 0})
 
 	_, tables, err := s.Export()

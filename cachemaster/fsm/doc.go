@@ -28,7 +28,5 @@
 //     directories and the trees are not part of them, and are read from the file.
 //   - All records go through package records. Damage stops the machine, and is never
 //     copied into a snapshot or a backup (verify.go).
-//   - Until a feature was used (see package feature), the first release can read
-//     the file, its snapshots and the log. From then on their
-//     format says so, and a build that lacks one of the features refuses them.
+//   - An entry is applied as the release that wrote it has applied it (features.go).
 package fsm

@@ -1,13 +1,9 @@
 package fsm
 
 import (
-	"errors"
 	"path/filepath"
 	"slices"
 	"testing"
-
-	"millrace/internal/errs"
-	"millrace/internal/feature"
 )
 
 // TestEarlier binds an under-store again: it may have the ID that it had, and only
@@ -50,10 +46,6 @@ func TestEarlier(t *testing.T) {
 	earlier("another URI", "s3://c", 1<<20, 3)
 	earlier("another block size", "s3://a", 2<<20)
 
-	if r := do(bind("k4", "/a", "s3://a", 1<<20, 1)); !errors.Is(r.Err, errs.Internal) {
-		t.Errorf("an ID was given again before the feature was used: %+v", r)
-	}
-	do(Command{UseFeature: &UsedFeature{Name: feature.RebindUFS}})
 	for _, tc := range []struct {
 		path     Path
 		id, want uint64

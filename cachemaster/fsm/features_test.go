@@ -14,7 +14,6 @@ import (
 
 	"millrace/cachemaster/internal/records"
 	"millrace/internal/errs"
-	"millrace/internal/feature"
 )
 
 // metaRecord returns the file's meta record as it stands there.
@@ -31,23 +30,33 @@ func metaRecord(t *testing.T, s *Store) string {
 	return record
 }
 
-// TestFirstFormat: until a feature is used, the meta record is that of the first
-// release, with a field that it ignores; from then on its format says so.
+// TestFirstFormat: the log of the first release gives its format. The first feature changes that.
 func TestFirstFormat(t *testing.T) {
 	t.Parallel()
 	s := open(t, filepath.Join(t.TempDir(), "s.db"))
 	mustApply(t, s, entries(t, 3, samples()[:14]...)...)
 	const first = `{"format":1,"index":16,"term":1,"cluster_id":"01CLUSTER","mounts_version":3,"last_mount_id":2,` +
-		`"invalidated_index":7,"placement_epoch":5,"whole_file_limit":67108864,"jobs_index":15,"summaries":true}`
+		`"placement_epoch":5,"whole_file_limit":67108864,"jobs_index":15,"summaries":true}`
 	if d := cmp.Diff(first, metaRecord(t, s)); d != "" {
 		t.Errorf("meta record: (-want +got)\n%s", d)
 	}
-	use := Command{UseFeature: &UsedFeature{Name: feature.SetUFS, Version: "v2"}}
-	again := Command{UseFeature: &UsedFeature{Name: feature.SetUFS, Version: "v3"}}
+	use := Command{UseFeature: &UsedFeature{Name: "ufs-set", Version: "v2"}}
+	again := Command{UseFeature: &UsedFeature{Name: "ufs-set", Version: "v3"}}
 	mustApply(t, s, entries(t, 17, use, again)...)
 	record := metaRecord(t, s)
 	if !strings.HasPrefix(record, `{"format":2,`) || !strings.HasSuffix(record, `,"features":[{"name":"ufs-set","version":"v2"}]}`) {
 		t.Errorf("meta record after the first use of a feature: %s", record)
+	}
+}
+
+func TestMissingFeatures(t *testing.T) {
+	t.Parallel()
+	s := open(t, filepath.Join(t.TempDir(), "s.db"))
+	old := UsedFeature{Name: "rules", Version: "v2", Workers: true}
+	mustApply(t, s, entries(t, 1, Command{UseFeature: &old})...)
+	mustApply(t, s, entries(t, 2, Command{UseFeatures: s.State().MissingFeatures("v3")})...)
+	if st := s.State(); st.MissingFeatures("v4") != nil || len(st.Features) != len(features()) || st.Features[0] != old || st.Features[1].Version != "v3" {
+		t.Errorf("the features are %+v", st.Features)
 	}
 }
 
@@ -136,16 +145,12 @@ func TestSetUFS(t *testing.T) {
 	options := map[string]string{"ttl": "5s"}
 	set := Command{Key: "k", SetUFS: &SetUFS{Path: "/m", Was: 1, Options: options, Freshness: FreshTTL, TTLMillis: 5000}}
 	bound := apply(1, Command{AddUFS: &AddUFS{Path: "/m", URI: "u", BlockSize: 7, Freshness: FreshNever}}).Mount
-	if r := apply(2, set); !errors.Is(r.Err, errs.Internal) {
-		t.Errorf("before its feature was used: %v", r.Err)
-	}
-	apply(3, Command{UseFeature: &UsedFeature{Name: feature.SetUFS}})
 	want := &Mount{ID: bound.ID, Path: "/m", URI: "u", Options: options, BlockSize: 7, Freshness: FreshTTL, TTLMillis: 5000, Changed: 4}
 	if d := cmp.Diff(Result{Mount: want}, apply(4, set)); d != "" {
 		t.Errorf("changed: (-want +got)\n%s", d)
 	}
-	if st := s.State(); st.MountsVersion != 2 || st.InvalidatedIndex != 4 {
-		t.Errorf("table of version %d, invalidated at %d", st.MountsVersion, st.InvalidatedIndex)
+	if st := s.State(); st.MountsVersion != 2 {
+		t.Errorf("table of version %d", st.MountsVersion)
 	}
 	if d := cmp.Diff(Result{Mount: want}, apply(5, set)); d != "" {
 		t.Errorf("the same call repeated: (-want +got)\n%s", d)

@@ -14,7 +14,6 @@ import (
 
 	"millrace/cachemaster/internal/damage"
 	"millrace/cachemaster/internal/records"
-	"millrace/internal/feature"
 )
 
 const (
@@ -32,16 +31,15 @@ const (
 
 // meta is the part of the state that is no table.
 type meta struct {
-	Format           int    `json:"format"`
-	Index            uint64 `json:"index"`
-	Term             uint64 `json:"term"`
-	ClusterID        string `json:"cluster_id"`
-	MountsVersion    uint64 `json:"mounts_version"`
-	LastMountID      uint64 `json:"last_mount_id"`
-	InvalidatedIndex uint64 `json:"invalidated_index"`
-	PlacementEpoch   uint64 `json:"placement_epoch"`
-	WholeFileLimit   int64  `json:"whole_file_limit"`
-	JobsIndex        uint64 `json:"jobs_index"`
+	Format         int    `json:"format"`
+	Index          uint64 `json:"index"`
+	Term           uint64 `json:"term"`
+	ClusterID      string `json:"cluster_id"`
+	MountsVersion  uint64 `json:"mounts_version"`
+	LastMountID    uint64 `json:"last_mount_id"`
+	PlacementEpoch uint64 `json:"placement_epoch"`
+	WholeFileLimit int64  `json:"whole_file_limit"`
+	JobsIndex      uint64 `json:"jobs_index"`
 	// Summaries says that those of package records are current. An earlier release drops it.
 	Summaries bool `json:"summaries"`
 
@@ -51,7 +49,7 @@ type meta struct {
 func metaOf(s *State) meta {
 	return meta{
 		Format: s.format(), Index: s.Index, Term: s.Term, ClusterID: s.ClusterID,
-		MountsVersion: s.MountsVersion, LastMountID: s.LastMountID, InvalidatedIndex: s.InvalidatedIndex,
+		MountsVersion: s.MountsVersion, LastMountID: s.LastMountID,
 		PlacementEpoch: s.PlacementEpoch, WholeFileLimit: s.WholeFileLimit, JobsIndex: s.JobsIndex,
 		Summaries: true, Features: s.Features,
 	}
@@ -129,7 +127,7 @@ func admit(tx *bbolt.Tx, verifyUpTo int64) error {
 	if err != nil {
 		return err
 	}
-	if found && !m.Summaries && !slices.ContainsFunc(m.Features, func(f UsedFeature) bool { return f.Name == feature.Checksums }) {
+	if found && !m.Summaries && !slices.ContainsFunc(m.Features, func(f UsedFeature) bool { return f.Name == featureChecksums }) {
 		if err := m.readable(); err != nil {
 			return err
 		}
@@ -155,7 +153,7 @@ func (s *State) read(tx *bbolt.Tx) error {
 		return err
 	}
 	s.Index, s.Term, s.ClusterID = m.Index, m.Term, m.ClusterID
-	s.MountsVersion, s.LastMountID, s.InvalidatedIndex = m.MountsVersion, m.LastMountID, m.InvalidatedIndex
+	s.MountsVersion, s.LastMountID = m.MountsVersion, m.LastMountID
 	s.PlacementEpoch, s.WholeFileLimit, s.JobsIndex = m.PlacementEpoch, m.WholeFileLimit, m.JobsIndex
 	s.Features = m.Features
 	for _, t := range tables() {

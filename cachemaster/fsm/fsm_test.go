@@ -20,7 +20,6 @@ import (
 	"pgregory.net/rapid"
 
 	"millrace/internal/errs"
-	"millrace/internal/feature"
 )
 
 var update = flag.Bool("update", false, "write the golden files")
@@ -52,12 +51,13 @@ func samples() []Command {
 		}},
 		{ProgressJob: &ProgressJob{ID: "01JOB", State: JobSucceeded, Cursor: Cursor{PathIndex: 2}, FinishedMillis: 1700000001000}},
 		{RemoveMaster: &RemoveMaster{ID: "m2"}},
-		{UseFeature: &UsedFeature{Name: feature.SetUFS, Version: "v2", Workers: true}},
+		{UseFeature: &UsedFeature{Name: "ufs-set", Version: "v2", Workers: true}},
 		{Key: "k4", SetUFS: &SetUFS{
 			Path: "/", Was: 5, Options: map[string]string{"ttl": "5s"}, Freshness: FreshTTL, TTLMillis: 5000,
 		}},
-		{UseFeature: &UsedFeature{Name: feature.RebindUFS, Version: "v2"}},
+		{UseFeature: &UsedFeature{Name: "ufs-rebind", Version: "v2"}},
 		{AddUFS: &AddUFS{Path: "/again", URI: "file:///d", BlockSize: 1 << 20, Freshness: FreshTTL, TTLMillis: 5000, ID: 2}},
+		{UseFeatures: &UseFeatures{Features: []UsedFeature{{Name: "ufs-set", Version: "v3"}, {Name: "rules", Version: "v3"}}}},
 	}
 }
 
@@ -371,7 +371,7 @@ func randomCommand(r *rapid.T) Command {
 		{Bootstrap: &Bootstrap{ClusterID: id}},
 		{Key: key, AddUFS: &AddUFS{Path: path, URI: "u" + id, Freshness: FreshNever, BlockSize: 1}},
 		{Key: key, RemoveUFS: &RemoveUFS{Path: path}},
-		{UseFeature: &UsedFeature{Name: feature.SetUFS, Version: id}},
+		{UseFeature: &UsedFeature{Name: "ufs-set", Version: id}},
 		{Key: key, SetUFS: &SetUFS{Path: path, Was: uint64(len(path)), Freshness: FreshAlways}},
 		{RegisterWorker: &RegisterWorker{Worker: Worker{ID: id, CapacityBytes: int64(len(path)), SmallestDirBytes: int64(len(path)) * 8}}},
 		{DrainWorker: &DrainWorker{ID: id, Draining: len(path) > 1}},

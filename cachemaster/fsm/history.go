@@ -40,7 +40,7 @@ type Mark struct {
 	Index uint64 `json:"index"`
 }
 
-// BeginEpoch is the first command of a leader. It needs feature.Epochs.
+// BeginEpoch is the first command of a leader.
 type BeginEpoch struct {
 	ID uint64 `json:"id"`
 	// After is what the leader had applied.

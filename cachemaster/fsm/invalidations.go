@@ -12,7 +12,6 @@ import (
 
 	"millrace/cachemaster/internal/records"
 	"millrace/internal/errs"
-	"millrace/internal/feature"
 )
 
 // Bounds of one invalidation. The bytes are those of its paths, which fit into a command
@@ -36,7 +35,7 @@ type PostNotice struct {
 	Paths []Path `json:"paths,omitempty"` // single names
 	Trees []Path `json:"trees,omitempty"` // names with all that is below them
 	// Written says that the leader knew of the changes before the invalidation: the cluster
-	// made them, or a listing showed them. Every release with feature.Notices knows it.
+	// made them, or a listing showed them.
 	Written bool `json:"written,omitempty"`
 }
 
@@ -119,10 +118,7 @@ func (invalidationTable) load(tx *bbolt.Tx, s *State) error {
 // postInvalidation changes the state alone. The file follows with its next transaction.
 func postInvalidation(s *State, _ writer, index uint64, c *PostNotice) Result {
 	const op = "post invalidation"
-	switch {
-	case !s.Uses(feature.Notices):
-		return Result{Err: errs.E(errs.Internal, op, "", fmt.Errorf("the feature %s was not announced", feature.Notices))}
-	case !c.Fits():
+	if !c.Fits() {
 		return Result{Err: errs.E(errs.Internal, op, "", fmt.Errorf("%d paths of %d bytes are too many", len(c.Paths), c.bytes()))}
 	}
 	entry := Notice{PostNotice: *c, Index: index, Previous: s.Notices.Last()}

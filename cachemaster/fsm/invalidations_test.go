@@ -8,7 +8,6 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"github.com/hashicorp/raft"
 
-	"millrace/internal/feature"
 	"millrace/internal/must"
 )
 
@@ -23,18 +22,13 @@ func TestNoticesAreBoundedAndKept(t *testing.T) {
 	var logs []*raft.Log
 	for i := uint64(1); i <= last; i++ {
 		c := Command{PostNotice: &PostNotice{Paths: []Path{Path(fmt.Sprint("/\xff", i))}}}
-		if i == 2 {
-			c = Command{UseFeature: &UsedFeature{Name: feature.Notices}}
-		}
 		b, err := c.Encode()
 		if err != nil {
 			t.Fatal(err)
 		}
 		logs = append(logs, &raft.Log{Index: i, Term: 1, Data: b})
 	}
-	if r, _ := s.ApplyBatch(logs)[0].(Result); r.Err == nil {
-		t.Error("a notice was taken before the feature was used")
-	}
+	mustApply(t, s, logs...)
 	log := s.State().Notices
 	for index, want := range map[uint64][2]int{0: {0, 1}, 9: {0, 1}, 10: {maxInvalidations, 0}, last - 1: {1, 0}, last: {}} {
 		if paths, trees := log.Since(index); [2]int{len(paths), len(trees)} != want {
@@ -57,7 +51,7 @@ func TestNoticesAreBoundedAndKept(t *testing.T) {
 func TestNoticesWaitWithTheOverlay(t *testing.T) {
 	t.Parallel()
 	n, told := newNative(t), 0
-	must.OK(t, n.command(Command{UseFeature: &UsedFeature{Name: feature.Notices}}))
+	must.OK(t, n.command(Command{RegisterWorker: &RegisterWorker{Worker: Worker{ID: "w2"}}})) // which writes the overlay
 	post := func(count int) {
 		for i := range count {
 			must.OK(t, n.command(Command{PostNotice: &PostNotice{Paths: []Path{Path(fmt.Sprint("/", i))}, Written: true}}))

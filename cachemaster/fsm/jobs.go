@@ -4,14 +4,12 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"reflect"
 	"slices"
 	"time"
 
 	"go.etcd.io/bbolt"
 
 	"millrace/internal/errs"
-	"millrace/internal/feature"
 )
 
 // Sums count files or bytes of a load job.
@@ -48,8 +46,7 @@ type Options struct {
 	Concurrency  int           `json:"concurrency,omitempty"`
 }
 
-// Spec is what a load job has beside its paths. Older builds stop on all but the zero
-// value: see feature.LoadOptions.
+// Spec is what a load job has beside its paths.
 type Spec struct {
 	// List names the files that hold ListPaths further paths; see package jobfiles.
 	List      []string `json:"list,omitempty"`
@@ -61,9 +58,9 @@ type Spec struct {
 	MayBeGone bool     `json:"may_be_gone,omitempty"` // as in loadjob.Job
 	// ListRoots are paths below which all of the list lies: they say who may see the job.
 	ListRoots []Path `json:"list_roots,omitempty"`
-	// Owner needs feature.JobOwners, and no other feature.
+	// Owner is empty in some jobs of earlier releases.
 	Owner Owner `json:"owner,omitempty"`
-	// Copy makes the job a copy, and needs feature.CopyJobs. Its paths then say which part of the
+	// Copy makes the job a copy. Its paths then say which part of the
 	// source is copied.
 	Copy *Copy `json:"copy,omitempty"`
 }
@@ -74,12 +71,12 @@ type Copy struct {
 	Target Path `json:"target"`
 	Delete bool `json:"delete,omitempty"` // what the source lacks is removed from the target
 
-	// These need feature.CopyOptions; see client.CopySpec.
+	// See client.CopySpec.
 	MaxDelete   *int64 `json:"max_delete,omitempty"`
 	BackupDir   Path   `json:"backup_dir,omitempty"`
 	IgnoreETags bool   `json:"ignore_etags,omitempty"`
 
-	// Account is that of its submitter, as access.Account encodes it. It needs feature.JobAccounts.
+	// Account is that of its submitter, as access.Account encodes it.
 	Account string `json:"account,omitempty"`
 }
 
@@ -108,9 +105,6 @@ type SubmitJob struct {
 	StartedMillis int64  `json:"started_ms"`
 	Repeat        Repeat `json:"repeat,omitzero"` // makes it the first job of a schedule
 }
-
-// Plain reports whether the first release knows all of the command.
-func (c *SubmitJob) Plain() bool { return reflect.ValueOf(c.Spec).IsZero() && c.Repeat == Repeat{} }
 
 // SetJob changes the limits of a job that is under way. For the ID of a schedule it
 // changes those of the schedule, and of its job. What is nil stays.
@@ -269,8 +263,8 @@ func forgetJobs(s *State, w writer, keep int, ofKind func(*Job) bool) {
 		}
 	}
 	slices.Sort(ids)
-	// Older builds go by the start, and so forget a long job at its very end. All masters must agree.
-	if s.Uses(feature.LoadOptions) {
+	// Before load-options, old jobs were dropped by start time; since then, by finish time. Log replay needs both orders.
+	if s.uses(featureLoadOptions) {
 		slices.SortStableFunc(ids, func(a, b string) int { return cmp.Compare(s.Jobs[a].FinishedMillis, s.Jobs[b].FinishedMillis) })
 	}
 	for _, id := range ids[:max(len(ids)-keep, 0)] {

@@ -10,7 +10,6 @@ import (
 
 	"millrace/cachemaster/tree"
 	"millrace/internal/errs"
-	"millrace/internal/feature"
 	"millrace/internal/nspath"
 )
 
@@ -37,9 +36,6 @@ func addUFS(s *State, w writer, index uint64, c *AddUFS) Result {
 	if len(s.Mounts) >= MaxMounts {
 		return Result{Err: errs.E(errs.NoSpace, "add under-store", string(c.Path), fmt.Errorf("there are %d under-store mounts, which is the bound", MaxMounts))}
 	}
-	if c.ID != 0 && !s.Uses(feature.RebindUFS) {
-		return Result{Err: errs.E(errs.Internal, "add under-store", string(c.Path), fmt.Errorf("the feature %s was not announced", feature.RebindUFS))}
-	}
 	if err := checkNesting(s, c); err != nil {
 		return Result{Err: err}
 	}
@@ -63,7 +59,6 @@ func addUFS(s *State, w writer, index uint64, c *AddUFS) Result {
 	}
 	s.Mounts = slices.Insert(s.Mounts, i, m)
 	s.MountsVersion++
-	s.InvalidatedIndex = index
 	w.put(tableMounts, string(m.Path), m)
 	return Result{Mount: &m}
 }
@@ -114,7 +109,6 @@ func removeUFS(s *State, w writer, index uint64, c *RemoveUFS) Result {
 	}
 	s.Mounts = slices.Delete(s.Mounts, i, i+1)
 	s.MountsVersion++
-	s.InvalidatedIndex = index
 	w.remove(tableMounts, string(c.Path))
 	return Result{}
 }
@@ -125,8 +119,6 @@ func setUFS(s *State, w writer, index uint64, c *SetUFS) Result {
 	const op = "change under-store"
 	i, ok := s.mountIndex(c.Path)
 	switch {
-	case !s.Uses(feature.SetUFS):
-		return Result{Err: errs.E(errs.Internal, op, string(c.Path), fmt.Errorf("the feature %s was not announced", feature.SetUFS))}
 	case !ok:
 		return Result{Err: errs.E(errs.NotFound, op, string(c.Path), errors.New("no under-store is bound here"))}
 	case s.Mounts[i].Changed != c.Was:
@@ -142,7 +134,6 @@ func setUFS(s *State, w writer, index uint64, c *SetUFS) Result {
 	}
 	s.Mounts[i] = m
 	s.MountsVersion++
-	s.InvalidatedIndex = index
 	w.put(tableMounts, string(m.Path), m)
 	return Result{Mount: &m}
 }

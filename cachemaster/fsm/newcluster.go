@@ -6,7 +6,6 @@ import (
 	"go.etcd.io/bbolt"
 
 	"millrace/cachemaster/tree"
-	"millrace/internal/feature"
 )
 
 // Refound forces a new cluster: the state becomes that of a group without masters. Workers and
@@ -25,7 +24,7 @@ func (s *Store) Refound(generation uint64, version string) error {
 			return nil
 		})
 		for _, n := range []*uint64{
-			&st.Index, &st.Term, &st.MountsVersion, &st.LastMountID, &st.InvalidatedIndex, &st.PlacementEpoch, &st.JobsIndex,
+			&st.Index, &st.Term, &st.MountsVersion, &st.LastMountID, &st.PlacementEpoch, &st.JobsIndex,
 		} {
 			*n = generation
 		}
@@ -35,8 +34,9 @@ func (s *Store) Refound(generation uint64, version string) error {
 		for id := range st.Masters {
 			w.remove(tableMasters, id)
 		}
-		useFeature(st, w, generation, &UsedFeature{Name: feature.Generations, Version: version})
-		useFeature(st, w, generation, &UsedFeature{Name: feature.Notices, Version: version})
+		if missing := st.MissingFeatures(version); missing != nil { // so that no release without generations opens it
+			useFeatures(st, w, generation, missing)
+		}
 		posted := postInvalidation(st, w, generation, &PostNotice{Trees: []Path{"/"}})
 		st.Notices.store(w)
 		w.put(tableMeta, metaKey, metaOf(st))

@@ -9,7 +9,6 @@ import (
 	"go.etcd.io/bbolt"
 
 	"millrace/internal/errs"
-	"millrace/internal/feature"
 )
 
 const (
@@ -80,8 +79,6 @@ func changeRule(s *State, w writer, index uint64, c *ChangeRule) Result {
 	const op = "change rule"
 	path := string(c.Rule.Path)
 	switch {
-	case !s.Uses(feature.Rules):
-		return Result{Err: errs.E(errs.Internal, op, path, fmt.Errorf("the feature %s was not announced", feature.Rules))}
 	case path == "" || len(path) > bbolt.MaxKeySize:
 		return Result{Err: errs.E(errs.Invalid, op, "", fmt.Errorf("a path of %d bytes", len(path)))}
 	case c.Was != s.Rules.Version:

@@ -78,11 +78,6 @@ type State struct {
 	MountsVersion uint64  `json:"mounts_version"` // grows with each change of Mounts; 0 is no table
 	Mounts        []Mount `json:"mounts"`         // in byte order of the path
 	LastMountID   uint64  `json:"last_mount_id"`
-	// InvalidatedIndex is the log index of the last change of Mounts.
-	//
-	// Deprecated: nothing reads it; use Mount.Changed. It is still written, because the
-	// stored format is that of the first release.
-	InvalidatedIndex uint64 `json:"invalidated_index"`
 
 	Workers        map[string]Worker `json:"workers"`
 	PlacementEpoch uint64            `json:"placement_epoch"`  // grows when the owners of blocks may change
@@ -100,8 +95,7 @@ type State struct {
 	Access    Access              `json:"access,omitzero"`
 	History   History             `json:"history,omitzero"`
 
-	// Features were used, the first one first. An older build that lacks one of
-	// them refuses the state.
+	// Features are in use, the oldest record first.
 	Features []UsedFeature `json:"features,omitempty"`
 
 	// TimedStores has the floor slots of the under-stores that have times of directories.

@@ -20,7 +20,6 @@ import (
 	"millrace/api"
 	"millrace/cachemaster/tree"
 	"millrace/internal/errs"
-	"millrace/internal/feature"
 	"millrace/internal/must"
 )
 
@@ -42,7 +41,6 @@ func newNative(t *testing.T) *native {
 	t.Helper()
 	n := &native{Store: newStore(t), t: t}
 	must.OK(t, errors.Join(
-		n.command(Command{UseFeature: &UsedFeature{Name: feature.Native}}),
 		n.command(Command{RegisterWorker: &RegisterWorker{Worker: Worker{ID: "w1"}}}),
 		n.command(addNative("/n")),
 		n.Trees(func(tx *tree.Tx) error { n.root = tx.Volume(1).GetRoot(); return nil }),

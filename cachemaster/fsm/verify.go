@@ -11,7 +11,6 @@ import (
 
 	"millrace/cachemaster/internal/damage"
 	"millrace/cachemaster/internal/records"
-	"millrace/internal/feature"
 )
 
 // How many records without checksums get them: in a call of AddChecksums, and along with any other write.
@@ -71,7 +70,7 @@ func uncheckedTables(tx *bbolt.Tx) ([]string, error) {
 
 // addChecksums gives them to up to limit records, if the state uses the feature. Each write ends with it.
 func addChecksums(tx *bbolt.Tx, st *State, limit int) error {
-	if !st.Uses(feature.Checksums) {
+	if !st.uses(featureChecksums) {
 		return nil
 	}
 	names, err := uncheckedTables(tx)
@@ -81,10 +80,10 @@ func addChecksums(tx *bbolt.Tx, st *State, limit int) error {
 	return err
 }
 
-// AddChecksums gives them to the next part of the records that are older than feature.Checksums, and
+// AddChecksums gives them to the next part of the records that are older than the feature, and
 // reports whether there was one. It needs disk space.
 func (s *Store) AddChecksums() (more bool, err error) {
-	if !s.State().Uses(feature.Checksums) {
+	if !s.State().uses(featureChecksums) {
 		return false, nil
 	}
 	err = s.view(func(tx *bbolt.Tx) error {

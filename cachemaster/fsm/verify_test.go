@@ -16,12 +16,11 @@ import (
 	"millrace/cachemaster/internal/records"
 	"millrace/cachemaster/tree"
 	"millrace/internal/errs"
-	"millrace/internal/feature"
 	"millrace/internal/must"
 )
 
 func (n *native) useChecksums() {
-	must.OK(n.t, n.command(Command{UseFeature: &UsedFeature{Name: feature.Checksums}}))
+	must.OK(n.t, n.command(Command{UseFeature: &UsedFeature{Name: featureChecksums}}))
 }
 
 // flipIn flips a bit in each copy of some bytes in the store's open file.
@@ -109,7 +108,7 @@ func TestMigration(t *testing.T) {
 	err = db.Update(func(tx *bbolt.Tx) error {
 		meta := tx.Bucket([]byte(tableMeta))
 		return errors.Join(
-			meta.Put([]byte(metaKey), bytes.Replace(meta.Get([]byte(metaKey)), []byte(`"summaries":true,`), nil, 1)),
+			meta.Put([]byte(metaKey), bytes.Replace(meta.Get([]byte(metaKey)), []byte(`,"summaries":true`), nil, 1)),
 			tx.Bucket([]byte(tableWorkers)).Put([]byte("w2"), []byte(`{"id":"w2"}`)),
 		)
 	})

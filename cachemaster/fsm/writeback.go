@@ -2,7 +2,6 @@ package fsm
 
 import (
 	"millrace/cachemaster/tree"
-	"millrace/internal/feature"
 	"millrace/ufs"
 )
 
@@ -40,7 +39,7 @@ func leaveWriteBack(w writer, m *Mount, uncover bool) error {
 
 // hasVolume reports whether the tree of an earlier mount is still being removed.
 func hasVolume(s *State, w writer, id uint64) (has bool) {
-	if s.Uses(feature.WriteBack) {
+	if s.uses(featureWriteBack) {
 		_ = w.changeTrees(func(t *tree.Tx) error { // which refuses nothing
 			has = t.Volume(id) != nil
 			return nil

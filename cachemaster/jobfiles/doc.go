@@ -10,7 +10,7 @@
 //
 // HASH is of the content, but that of an index is of the job's progress that it goes
 // with. So whoever has the committed record of a job finds the failures that its sums
-// count, and the record needs no field that older masters would stop on.
+// count.
 //
 // Invariants:
 //   - A file is on the disks of a majority of the masters when Store.Put returns nil,

@@ -70,8 +70,8 @@ func (s *Store) PutFailures(ctx context.Context, j *fsm.Job, f Failures) error {
 	return s.Put(ctx, indexName(j), content)
 }
 
-// Failures returns those that go with a committed record. There are none of a job that an
-// older master ran. Other masters are asked only if the record counts failures.
+// Failures returns those that go with a committed record. There are none of a job that the
+// first release ran. Other masters are asked only if the record counts failures.
 func (s *Store) Failures(ctx context.Context, j *fsm.Job) (Failures, error) {
 	if j.Files.Failed == 0 {
 		return s.OwnFailures(j), nil

@@ -11,7 +11,7 @@ import (
 	"millrace/internal/errs"
 )
 
-// Peer is the Dir of another master. One of an older build is errs.Unsupported.
+// Peer is the Dir of another master.
 type Peer interface {
 	Read(ctx context.Context, name string) ([]byte, error)
 	Write(ctx context.Context, name string, packed []byte) error
@@ -60,8 +60,7 @@ func askAll(ctx context.Context, peers []Peer, ask func(context.Context, Peer) a
 	return false
 }
 
-// Put writes a file here and on so many other masters that a majority has it. Masters of
-// an older build cannot keep it, and are not waited for.
+// Put writes a file here and on so many other masters that a majority has it.
 func (s *Store) Put(ctx context.Context, name string, content []byte) error {
 	packed, err := pack(content)
 	if err != nil {
@@ -75,19 +74,16 @@ func (s *Store) Put(ctx context.Context, name string, content []byte) error {
 		return err
 	}
 	var failed []error
-	need, copies, older := (len(peers)+1)/2, 0, 0
+	need, copies := (len(peers)+1)/2, 0
 	askAll(ctx, peers, func(ctx context.Context, p Peer) answer { return answer{err: p.Write(ctx, name, packed)} }, func(a answer) bool {
-		switch {
-		case a.err == nil:
+		if a.err == nil {
 			copies++
-		case errors.Is(a.err, errs.Unsupported):
-			older++
-		default:
+		} else {
 			failed = append(failed, a.err)
 		}
 		return copies == need
 	})
-	if copies+older < need {
+	if copies < need {
 		return errs.E(errs.Unavailable, "", "", fmt.Errorf("only %d of %d masters took a copy: %w", copies+1, len(peers)+1, errors.Join(failed...)))
 	}
 	return nil
@@ -125,7 +121,7 @@ func (s *Store) Get(ctx context.Context, name string) ([]byte, error) {
 		switch k := errs.KindOf(a.err); {
 		case a.err == nil:
 			_ = s.Dir.Write(name, a.packed) // without space it is fetched again the next time
-		case k != errs.NotFound && k != errs.Unsupported && k != errs.Corrupt:
+		case k != errs.NotFound && k != errs.Corrupt:
 			kind, cause = errs.Unavailable, a.err
 		}
 		return a.err == nil

@@ -83,15 +83,6 @@ func TestListOutlivesDisks(t *testing.T) {
 	}
 }
 
-func TestOlderMasters(t *testing.T) {
-	a, b, c := three(t)
-	b.err, c.err = errs.Unsupported, errs.Unsupported
-	must.OK(t, a.PutFailures(t.Context(), &fsm.Job{ID: "J"}, Failures{Told: Sequence{Tail: []Failure{{Path: "/a"}}}}))
-	if f, err := a.Failures(t.Context(), &fsm.Job{ID: "K", Files: fsm.Sums{Failed: 1}}); err != nil || f.Told.Len() != 0 {
-		t.Errorf("of a job that they ran: %v, %v", f, err)
-	}
-}
-
 func TestNamesStayInside(t *testing.T) {
 	a, _, _ := three(t)
 	for _, name := range []string{"", "../state.db", "part.../x." + hash(nil)} {

@@ -11,7 +11,6 @@ import (
 	"millrace/cachemaster/internal/attrindex"
 	"millrace/cachemaster/internal/manifest"
 	"millrace/internal/errs"
-	"millrace/internal/feature"
 	"millrace/ufs"
 )
 
@@ -41,7 +40,7 @@ func (n *Namespace) Index(m fsm.Mount) *attrindex.Index {
 
 func (n *Namespace) indexOf(m fsm.Mount) *mountIndex {
 	option := m.Options[ufs.OptionIndex]
-	if option == ufs.IndexOff || option == "" && !m.Indexed && (m.Back == nil || IsFileSystem(m) || !n.state().Uses(feature.Rounds)) {
+	if option == ufs.IndexOff || option == "" && !m.Indexed && (m.Back == nil || IsFileSystem(m)) {
 		return nil
 	}
 	n.indexMu.Lock()

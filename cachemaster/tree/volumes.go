@@ -1,6 +1,7 @@
 package tree
 
 import (
+	"slices"
 	"syscall"
 
 	"millrace/api"
@@ -110,4 +111,11 @@ func (c *change) account(bytes, count int64) error {
 		c.save(key(volumes, c.op.GetVolume()), v)
 	}
 	return nil
+}
+
+// InUse reports whether the tables have a volume, a session, or what is left of one.
+func (t *Tx) InUse() bool {
+	return slices.ContainsFunc([]byte{volumes, sessions, expired, segments, tombstones, retained}, func(table byte) bool {
+		return len(t.rests(key(table), 1)) > 0
+	})
 }

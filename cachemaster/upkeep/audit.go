@@ -26,13 +26,13 @@ const (
 // inventory is the replicas on a worker's disk.
 type inventory struct {
 	ids     []uint64 // ascending
-	lengths []int64  // of their files; an older worker does not say
+	lengths []int64  // of their files
 }
 
 // has reports whether the disk has a replica, in its whole length.
 func (in *inventory) has(r *api.TreeReplica) bool {
 	i, there := slices.BinarySearch(in.ids, r.GetId())
-	return there && (i >= len(in.lengths) || in.lengths[i] >= r.GetLength())
+	return there && i < len(in.lengths) && in.lengths[i] >= r.GetLength()
 }
 
 // list asks the workers that are to be audited which replicas they have. It reports whether some are

@@ -85,9 +85,6 @@ func (w *work) encodeCold(ctx context.Context) error {
 	if err != nil || Settled(s) {
 		return err
 	}
-	if err := w.UseErasure(ctx, false); err != nil {
-		return err
-	}
 	if compactsFirst(s) {
 		return w.moveOut(ctx)
 	}
@@ -160,9 +157,6 @@ func (k *Keeper) AskToEncode(ctx context.Context, segments []uint64) error {
 }
 
 func (k *Keeper) changeEncoding(ctx context.Context, op *api.TreeEncode) (uint64, error) {
-	if err := k.UseErasure(ctx, len(op.GetAsk()) > 0); err != nil {
-		return 0, err
-	}
 	result, err := k.Apply(ctx, &api.TreeOp{Change: &api.TreeOp_Encode{Encode: op}})
 	return result.GetId(), err
 }

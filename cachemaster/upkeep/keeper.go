@@ -27,9 +27,6 @@ type Deps struct {
 	Apply   func(context.Context, *api.TreeOp) (*api.TreeResult, error)
 	Cluster func() Cluster
 	Dial    func(Worker) (api.ReplicaServiceClient, error)
-	// UseErasure returns nil if shards may be made, which earlier releases cannot read. Unless
-	// somebody has asked for them, it needs all members to be up the first time.
-	UseErasure func(ctx context.Context, asked bool) error
 	// Bandwidth is how many bytes per second repairs, drains and rebalancing may copy from or to one worker; 0: any.
 	Bandwidth int64
 	Log       *slog.Logger

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"millrace/api"
-	"millrace/internal/errs"
 	"millrace/internal/wait"
 )
 
@@ -63,7 +62,7 @@ type notifier struct {
 
 type message struct {
 	request   api.CommittedRequest
-	held      []bool // the leader's answer; an earlier release gives none
+	held      []bool // the leader's answer
 	bytes     int
 	delivered chan struct{}
 }
@@ -111,11 +110,7 @@ func (t *notifier) notify(path []byte, subscriber string) (told func(context.Con
 func (t *notifier) awaitHolders(ctx context.Context, path []byte, subscriber string) error {
 	ctx, cancel := context.WithTimeout(ctx, notifyTimeout)
 	defer cancel()
-	err := t.leader.AwaitHolders(ctx, &api.AwaitHoldersRequest{Path: path, Subscriber: subscriber})
-	if errors.Is(err, errs.Unsupported) { // a master of an earlier release leads by now
-		return nil
-	}
-	return err
+	return t.leader.AwaitHolders(ctx, &api.AwaitHoldersRequest{Path: path, Subscriber: subscriber})
 }
 
 func (t *notifier) run(ctx context.Context) {

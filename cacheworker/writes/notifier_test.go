@@ -6,7 +6,6 @@ import (
 	"testing/synctest"
 
 	"millrace/api"
-	"millrace/internal/errs"
 	"millrace/internal/must"
 )
 
@@ -27,20 +26,18 @@ func (l holdingLeader) AwaitHolders(context.Context, *api.AwaitHoldersRequest) e
 
 func TestOnlyHeldFilesWait(t *testing.T) {
 	t.Parallel()
-	for _, answer := range []error{nil, errs.Unsupported} {
-		synctest.Test(t, func(t *testing.T) {
-			leader, done := holdingLeader{make(chan error)}, make(chan error, 1)
-			n := newNotifier(leader)
-			held, beside := n.notify([]byte("/held"), "shares"), n.notify([]byte("/beside"), "alone")
-			go n.run(t.Context())
-			go func() { done <- held(t.Context()) }()
-			must.OK(t, beside(t.Context()))
-			must.OK(t, n.notify([]byte("/later"), "alone")(t.Context()))
-			if synctest.Wait(); len(done) > 0 {
-				t.Error("a held file has not waited")
-			}
-			leader.answer <- answer
-			must.OK(t, <-done)
-		})
-	}
+	synctest.Test(t, func(t *testing.T) {
+		leader, done := holdingLeader{make(chan error)}, make(chan error, 1)
+		n := newNotifier(leader)
+		held, beside := n.notify([]byte("/held"), "shares"), n.notify([]byte("/beside"), "alone")
+		go n.run(t.Context())
+		go func() { done <- held(t.Context()) }()
+		must.OK(t, beside(t.Context()))
+		must.OK(t, n.notify([]byte("/later"), "alone")(t.Context()))
+		if synctest.Wait(); len(done) > 0 {
+			t.Error("a held file has not waited")
+		}
+		leader.answer <- nil
+		must.OK(t, <-done)
+	})
 }

@@ -109,9 +109,6 @@ func (r *bugReport) collectRole(ctx context.Context, o opsAddress) {
 		"goroutines.txt": "/debug/pprof/goroutine?debug=1", "heap.pprof": "/debug/pprof/heap",
 	} {
 		content, err := r.survey.ask(ctx, o, http.MethodGet, page, pageTime)
-		if name == "metrics.txt" && errors.Is(err, errNoPage) {
-			content, err = r.survey.ask(ctx, o, http.MethodGet, "/metrics", pageTime)
-		}
 		r.archive.add(dir+name, content, err)
 	}
 	if r.cpu == 0 {

@@ -27,7 +27,7 @@ func newDuCommand(a *app) *cobra.Command {
 				u, err := f.usage(cmd.Context(), a.printer, cl, p)
 				var held client.RulesInForce
 				if err == nil && (cached || a.output == "json") {
-					held, err = document.RulesAt(cmd.Context(), cl, p)
+					held, err = cl.RulesAt(cmd.Context(), p)
 				}
 				if cached && u.Partial {
 					f.partlyCached(p)

@@ -70,7 +70,7 @@ func cancelJob(ctx context.Context, out *printer, cl *client.Client, id string) 
 		if id = last; id == "" { // it is not remembered
 			return nil
 		}
-	case kind != errs.NotFound && kind != errs.Unsupported:
+	case kind != errs.NotFound:
 		return err
 	}
 	j, err := cl.CancelJob(ctx, id)

@@ -8,9 +8,11 @@ import (
 	"os"
 
 	"millrace/internal/daemon"
+	"millrace/internal/protocol"
 )
 
 func main() {
+	protocol.Version = build().Version
 	ctx, stop := daemon.Signals(context.Background(), os.Exit)
 	code := runAs(ctx, os.Args, os.Stdin, os.Stdout, os.Stderr)
 	stop()

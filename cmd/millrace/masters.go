@@ -35,7 +35,7 @@ func listMasters(ctx context.Context, out *printer, cl *client.Client, _ []strin
 	}
 	t := out.table("ID", "ADDRESS", "RAFT", "STATE", "APPLIED", "VERSION")
 	for _, m := range list {
-		t.row(m.ID, m.Address, m.Raft, m.State, strconv.FormatUint(m.AppliedIndex, 10), health.VersionText(m.Version, m.State != "silent"))
+		t.row(m.ID, m.Address, m.Raft, m.State, strconv.FormatUint(m.AppliedIndex, 10), health.VersionText(m.Version))
 	}
 	return t.flush()
 }

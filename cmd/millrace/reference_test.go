@@ -14,7 +14,6 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"millrace/internal/config"
-	"millrace/internal/feature"
 	"millrace/internal/must"
 	"millrace/internal/testenv/reference"
 	"millrace/internal/ufskind"
@@ -25,7 +24,7 @@ import (
 func TestReference(t *testing.T) {
 	for name, write := range map[string]func(*testing.T, *reference.Page){
 		"commands": describeCommands, "configuration": describeKeys, "options": describeOptions,
-		"json": describeJSON, "features": describeFeatures, "alerts": describeAlerts,
+		"json": describeJSON, "alerts": describeAlerts,
 	} {
 		t.Run(name, func(t *testing.T) {
 			var p reference.Page
@@ -136,19 +135,6 @@ func describeOptions(_ *testing.T, p *reference.Page) {
 			group(k.Heading, k.Options())
 		}
 	}
-}
-
-func describeFeatures(t *testing.T, p *reference.Page) {
-	t.Helper()
-	p.Text("# Features", "The first use of a feature [prevents a downgrade](../upgrading.md#downgrading) to a version that lacks it.")
-	var rows [][]string
-	for _, f := range feature.All() {
-		if f.ActivatedBy == "" {
-			t.Errorf("nothing says what activates %s", f.Name)
-		}
-		rows = append(rows, []string{"`" + f.Name + "`", f.Does, f.ActivatedBy, map[bool]string{false: "masters", true: "masters and workers"}[f.Workers]})
-	}
-	p.Table([]string{"feature", "what it does", "activated by", "needed on"}, rows)
 }
 
 func describeAlerts(t *testing.T, p *reference.Page) {

@@ -89,8 +89,8 @@ func printStatus(out *printer, st *client.Status, recent *client.ActivityStep) e
 		serving = "no: " + launch.ErrNotServing.Error()
 	}
 	t.row("serves reads", serving)
-	for _, row := range upgradeRows(st) {
-		t.row(row...)
+	if len(st.Builds) > 1 {
+		t.row("versions", health.BuildsText(st.Builds))
 	}
 	if err := t.flush(); err != nil {
 		return err

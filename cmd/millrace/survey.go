@@ -33,8 +33,6 @@ const (
 	maxPage = 32 << 20
 )
 
-var errNoPage = errors.New("it runs an older version, which cannot do this")
-
 // survey finds the HTTP servers of a cluster's processes, and asks them. Masters and workers
 // are named by the cluster's status, processes of this host by their data directories.
 type survey struct {
@@ -206,8 +204,6 @@ func (v *survey) ask(ctx context.Context, o opsAddress, method, page string, bus
 	switch resp.StatusCode {
 	case http.StatusOK:
 		return body, err
-	case http.StatusNotFound:
-		return nil, errNoPage
 	default:
 		return nil, errors.New(printable(strings.TrimSpace(string(body))))
 	}

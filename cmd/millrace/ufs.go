@@ -64,10 +64,10 @@ func newUFSAddCommand(a *app) *cobra.Command {
 }
 
 // warnUnserved reports the workers that cannot use an under-store that was just bound; so far only
-// the masters have tested it. Older masters do not support the check.
+// the masters have tested it.
 func warnUnserved(ctx context.Context, out *printer, cl *client.Client, p string) {
 	troubles, err := cl.CheckUFS(ctx, p, true)
-	if err != nil && errs.KindOf(err) != errs.Unsupported {
+	if err != nil {
 		_, _ = fmt.Fprintln(out.stderr, "millrace: warning: it is bound, but the workers' access to it could not be checked: "+oneLine(err.Error()))
 	}
 	for _, t := range troubles {

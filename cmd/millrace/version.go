@@ -6,6 +6,8 @@ import (
 	"runtime/debug"
 
 	"github.com/spf13/cobra"
+
+	"millrace/internal/protocol"
 )
 
 // version is set by the linker; see the Makefile's build.
@@ -14,13 +16,14 @@ var version string
 // buildInfo says what the binary was built from.
 type buildInfo struct {
 	Version  string `json:"version"`
+	Protocol int    `json:"protocol"`           // the number that all processes of a cluster must share
 	Revision string `json:"revision,omitempty"` // the commit
 	Modified bool   `json:"modified,omitempty"` // the working tree had changes
 	Go       string `json:"go"`                 // the compiler's version
 }
 
 func build() buildInfo {
-	b := buildInfo{Version: "devel", Go: runtime.Version()}
+	b := buildInfo{Version: "devel", Protocol: protocol.Number, Go: runtime.Version()}
 	info, ok := debug.ReadBuildInfo()
 	if !ok {
 		return b
@@ -58,7 +61,7 @@ func newVersionCommand(a *app) *cobra.Command {
 			if b.Modified {
 				line += " (modified)"
 			}
-			_, err := fmt.Fprintln(a.stdout, line, b.Go)
+			_, err := fmt.Fprintln(a.stdout, line, b.Go, "protocol", b.Protocol)
 			return err
 		},
 	}

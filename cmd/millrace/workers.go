@@ -45,7 +45,7 @@ func listWorkers(ctx context.Context, out *printer, cl *client.Client, _ []strin
 		}
 		row := []string{
 			w.ID, w.Address, w.DataAddress, w.State, countText(int64(len(w.Tiers))), sizeText(used), sizeText(capacity),
-			health.VersionText(w.Version, w.State == "live" || w.State == "draining"),
+			health.VersionText(w.Version),
 		}
 		if d := w.Durable; native && d != nil {
 			row = append(row, countText(d.Replicas), sizeText(d.StoredBytes), sizeText(d.FreeBytes), d.FailureDomain)

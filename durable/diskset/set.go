@@ -80,21 +80,6 @@ func New(disks ...Disk) *Set {
 	return s
 }
 
-// OfStore is New for a single store, of whose disk nothing is known but what check says.
-func OfStore(store *segment.Store, check func() error) *Set {
-	s := New()
-	s.disks = []*disk{{Health: unprobed(check), store: store, logRead: true}} // a single disk has no log
-	return s
-}
-
-// unprobed is the Health of a disk that only has a Check.
-type unprobed func() error
-
-func (check unprobed) Check() error      { return check() }
-func (unprobed) CheckMounted() error     { return nil }
-func (unprobed) Fault() error            { return nil }
-func (unprobed) Device() (uint64, error) { return 0, nil }
-
 // outOfService returns the failure of a disk that the worker does without. That of its only disk is a Fault instead.
 func (s *Set) outOfService(d *disk) error {
 	if err := d.Fault(); len(s.disks) > 1 && !errors.Is(err, errs.Timeout) {

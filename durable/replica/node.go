@@ -15,7 +15,6 @@ import (
 	"millrace/block"
 	"millrace/durable/diskset"
 	"millrace/durable/erasure"
-	"millrace/durable/segment"
 	"millrace/internal/errs"
 	"millrace/internal/gopool"
 	"millrace/internal/rpcconn"
@@ -51,14 +50,6 @@ type Config struct {
 	Worker string // its ID
 	Domain string // its failure domain
 	Disks  *diskset.Set
-	// Store is the only disk, if Disks is nil.
-	//
-	// Deprecated: use Disks.
-	Store *segment.Store
-	// CheckDisk refuses the place of Store if it is not fit for new replicas.
-	//
-	// Deprecated: use Disks.
-	CheckDisk func() error
 	// Bound reports whether the cluster has an under-store that is native or has write-back.
 	Bound func() bool
 	// Writing returns the volumes of which the worker has drafts. It may be nil.
@@ -94,9 +85,6 @@ type Node struct {
 
 // New makes a node, and starts nothing.
 func New(cfg Config) *Node {
-	if cfg.Disks == nil {
-		cfg.Disks = diskset.OfStore(cfg.Store, cfg.CheckDisk)
-	}
 	n := &Node{Config: cfg, tasks: gopool.NewOwner(idleGoroutines), unreadable: make(map[uint64]bool), compacted: make(chan struct{}, 1)}
 	n.remeasure = make(chan struct{}, 1)
 	n.chunks.New = func() any { return new(chunkBuffer) }

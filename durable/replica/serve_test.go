@@ -9,40 +9,28 @@ import (
 
 	"millrace/api"
 	"millrace/durable/diskset"
-	"millrace/durable/segment"
 	"millrace/internal/errs"
 	"millrace/internal/must"
 	"millrace/internal/vfs"
 )
 
 func oneDisk(fsys vfs.FS, dir string) *diskset.Set {
-	return diskset.OfStore(segment.NewStore(fsys, dir), func() error { return nil })
+	return diskset.New(diskset.Disk{Health: sound{}, FS: fsys, Dir: dir})
 }
+
+// sound is a disk without faults.
+type sound struct{}
+
+func (sound) Check() error            { return nil }
+func (sound) CheckMounted() error     { return nil }
+func (sound) Fault() error            { return nil }
+func (sound) Device() (uint64, error) { return 0, nil }
 
 // agreeable is a leader that takes every change. test/simulation has a real one.
 type agreeable struct{ Leader }
 
 func (agreeable) ChangeSegments(context.Context, *api.ChangeSegmentsRequest) ([]*api.SegmentPlaces, uint64, error) {
 	return nil, 1, nil
-}
-
-func TestConfigOfRelease3e567cdb(t *testing.T) {
-	t.Parallel()
-	var unfit error
-	n := New(Config{
-		Worker: "w1", Store: segment.NewStore(vfs.NewMem(1<<30, 100), "/w1"), CheckDisk: func() error { return unfit },
-		Leader: agreeable{}, Log: slog.New(slog.DiscardHandler),
-	})
-	defer n.tasks.Close()
-	_, err := n.CopyReplica(t.Context(), &api.CopyReplicaRequest{Worker: "w1", Replica: 7})
-	must.OK(t, errors.Join(err, n.Disks.CatchUp()))
-	if ids, err := n.Store.List(); err != nil || !slices.Equal(ids, []uint64{7}) {
-		t.Errorf("the store has %v: %v", ids, err)
-	}
-	unfit = errors.New("it is in memory")
-	if _, err := n.CopyReplica(t.Context(), &api.CopyReplicaRequest{Worker: "w1", Replica: 8}); !errors.Is(err, unfit) {
-		t.Errorf("a replica for a disk that is not fit: %v", err)
-	}
 }
 
 func TestRefusesReplicasThatNobodyWouldDelete(t *testing.T) {

@@ -1,6 +1,5 @@
 #!/bin/sh
-# Nothing is started or restarted: a cluster is upgraded one process at a time, which a
-# package manager that runs on all hosts at once does not see to.
+# Nothing is started or restarted: the order of an upgrade spans all hosts of a cluster.
 set -e
 [ "$1" != abort-remove ] || exit 0
 getent passwd millrace >/dev/null ||
@@ -8,6 +7,7 @@ getent passwd millrace >/dev/null ||
 if [ -d /run/systemd/system ]; then
 	systemctl daemon-reload
 	if systemctl --quiet is-active 'millrace@*'; then
-		echo "Millrace's services run the earlier version until: systemctl try-restart 'millrace@*'"
+		echo "Millrace's services run the earlier version until they are restarted. If its protocol number differs (millrace version),"
+		echo "stop them on all hosts before you start any."
 	fi
 fi

@@ -63,7 +63,7 @@ func (s *Server) du(r *http.Request) (document.Usage, error) {
 	if err != nil {
 		return document.Usage{}, err
 	}
-	held, err := document.RulesAt(ctx, s.client, path)
+	held, err := s.client.RulesAt(ctx, path)
 	return document.UsageOf(u, held), err
 }
 

@@ -66,7 +66,7 @@ func translate(k errs.Kind) (status int, word string) {
 		return http.StatusNotImplemented, "unsupported"
 	case errs.Timeout:
 		return http.StatusGatewayTimeout, "timeout"
-	case errs.Unavailable, errs.NotLeader, errs.Canceled:
+	case errs.Unavailable, errs.NotLeader, errs.Canceled, errs.Incompatible:
 		return http.StatusServiceUnavailable, "unavailable"
 	default:
 		return http.StatusInternalServerError, "internal"

@@ -9,11 +9,9 @@ package document
 import (
 	"context"
 	"encoding/base64"
-	"errors"
 	"unicode/utf8"
 
 	"millrace/client"
-	"millrace/internal/errs"
 )
 
 // RawPath returns a path in base64 if it is not valid UTF-8, and otherwise "". JSON cannot hold
@@ -88,16 +86,6 @@ func Describe(ctx context.Context, c *client.Client, path string) (Stat, error) 
 			s.Copies = &copies
 		}
 	}
-	s.RulesInForce, err = RulesAt(ctx, c, path)
+	s.RulesInForce, err = c.RulesAt(ctx, path)
 	return s, err
-}
-
-// RulesAt returns the rules in force at a path. There are none if the master's version has no
-// rules.
-func RulesAt(ctx context.Context, c *client.Client, path string) (client.RulesInForce, error) {
-	held, err := c.RulesAt(ctx, path)
-	if errors.Is(err, errs.Unsupported) {
-		return client.RulesInForce{}, nil
-	}
-	return held, err
 }

@@ -34,7 +34,6 @@ func (e *checker) checkUnderStores(ctx context.Context, st *client.Status, known
 		case err == nil:
 			asked = true
 			failures = append(failures, found...)
-		case errs.KindOf(err) == errs.Unsupported: // an older one
 		case errs.KindOf(err) == errs.Permission, errs.KindOf(err) == errs.NotLeader: // a follower leaves refusals to the leader
 			denied = true
 		default:

@@ -1,47 +1,29 @@
 package health
 
 import (
+	"cmp"
 	"strings"
 
 	"millrace/client"
 	"millrace/internal/text"
 )
 
-// earlier stands for the version of members that do not say theirs.
-const earlier = "earlier"
-
 // checkVersions says when members of the cluster run different versions, as
 // during an upgrade.
 func (e *checker) checkVersions(st *client.Status) {
 	const check = "versions"
-	switch {
-	case len(st.Builds) == 1:
-		e.OK(check, "all masters and workers run %s", VersionText(st.Builds[0].Version, true))
-	case len(st.Features) > 0:
-		e.Warn(check, BuildsText(st.Builds), "upgrade the others too; a downgrade is no longer possible: millrace status says why")
-	default:
-		e.Warn(check, BuildsText(st.Builds), "upgrade the others too, or downgrade")
+	if len(st.Builds) == 1 {
+		e.OK(check, "all masters and workers run %s", VersionText(st.Builds[0].Version))
+	} else {
+		e.Warn(check, BuildsText(st.Builds), "upgrade the others too")
 	}
 }
 
-// VersionText formats a member's version for a table. heard means that the member has reported
-// in.
-func VersionText(version string, heard bool) string {
-	switch {
-	case version != "":
-		return version
-	case heard:
-		return earlier
-	default:
-		return "-"
-	}
-}
+// VersionText formats a member's version for a table.
+func VersionText(version string) string { return cmp.Or(version, "-") }
 
 // BuildsText describes how many members run each version.
 func BuildsText(builds []client.BuildCount) string {
-	if len(builds) == 0 {
-		return earlier + ", that of the master which answered"
-	}
 	list := make([]string, 0, len(builds))
 	for _, b := range builds {
 		var who []string
@@ -53,7 +35,7 @@ func BuildsText(builds []client.BuildCount) string {
 				who = append(who, text.Plural(g.n, g.one, g.many))
 			}
 		}
-		build := VersionText(b.Version, true)
+		build := VersionText(b.Version)
 		if len(who) > 0 {
 			build += " (" + strings.Join(who, ", ") + ")"
 		}

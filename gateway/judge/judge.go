@@ -12,7 +12,6 @@ package judge
 
 import (
 	"context"
-	"errors"
 	"os"
 	"strconv"
 
@@ -67,16 +66,11 @@ type Key struct {
 func New(t security.Transport, m Masters) Judge {
 	return Judge{
 		Transport: t, uid: os.Geteuid(), masters: m,
-		rights: access.NewCache(func(ctx context.Context, name string) (r access.Rights, err error) {
+		rights: access.NewCache(func(ctx context.Context, name string) (access.Rights, error) {
 			if name == itself {
-				r, err = m.OwnRights(ctx)
-			} else {
-				r, err = m.RightsOf(ctx, name)
+				return m.OwnRights(ctx)
 			}
-			if errors.Is(err, errs.Unsupported) && !t.Required() {
-				return access.All(name), nil // the leader runs a release without grants
-			}
-			return r, err
+			return m.RightsOf(ctx, name)
 		}),
 		keys: access.NewCache(func(ctx context.Context, s Scope) (k Key, err error) {
 			k.Signing, k.Holder, err = m.SigningKey(ctx, s.AccessKey, s.Day, s.Region)

@@ -58,13 +58,13 @@ func TestChangesAreFollowed(t *testing.T) {
 	})
 }
 
-func TestMastersOfAnEarlierRelease(t *testing.T) {
+func TestMastersWithoutTheCallAllowNothing(t *testing.T) {
 	cfg := securitytest.New(t).Config(security.Gateway, judgetest.Gateway)
-	for mode, want := range map[string]bool{security.Permissive: true, security.Required: false} {
+	for _, mode := range []string{security.Permissive, security.Required} {
 		cfg.Mode = mode
 		j := New(securitytest.Open(t, cfg, security.Gateway), &judgetest.Masters{Err: errs.Unsupported})
-		if c, err := j.Nameless(t.Context(), ""); c.ReadsAll() != want {
-			t.Errorf("%s: reads all: %v (%v)", mode, !want, err)
+		if c, err := j.Nameless(t.Context(), ""); err == nil || c.ReadsAll() {
+			t.Errorf("%s: reads all: %v (%v)", mode, c.ReadsAll(), err)
 		}
 	}
 }

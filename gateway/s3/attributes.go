@@ -38,16 +38,7 @@ func (s *Server) askAboutObject(ctx context.Context, c *call, op s3call.Op) erro
 	if !b.stores.inS3(p) {
 		return errNotForwarded
 	}
-	err = s.relay(ctx, c, c.request(op, p))
-	if !errors.Is(err, errNotForwarded) || op == s3call.HeadObject {
-		return err
-	}
-	// The leader does not forward what the cluster's tree knows better. Otherwise the cache would give
-	// a wrong answer.
-	if e, statErr := s.client.Stat(ctx, p, client.StatOptions{}); statErr == nil && !e.WriteBack {
-		return notImplemented("This needs masters of a later release. " + askDirectly)
-	}
-	return err
+	return s.relay(ctx, c, c.request(op, p))
 }
 
 // describeObject answers a question about an object: by its server, or else with what local makes

@@ -73,7 +73,7 @@ func (s *Server) byClusterKey(ctx context.Context, c *call) (named bool, err err
 	switch {
 	case errors.Is(err, errs.NotFound):
 		return true, unknownKey()
-	case !s.wantsSignatures() && (errors.Is(err, errs.Permission) || errors.Is(err, errs.Unsupported)):
+	case !s.wantsSignatures() && errors.Is(err, errs.Permission):
 		// The masters give this gateway no keys, as happens while security is being turned off.
 		// The request is served as if it were unsigned.
 		return false, nil

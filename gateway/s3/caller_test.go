@@ -315,7 +315,8 @@ func TestWithoutAnAnswerOfTheMasters(t *testing.T) {
 	}{
 		{security.Required, errs.Unavailable, 503},
 		{security.Required, errs.Permission, 403},
-		{security.Permissive, errs.Unsupported, 200},
+		{security.Permissive, errs.Unsupported, 501},
+		{security.Permissive, errs.Incompatible, 503},
 	} {
 		g := serveSecured(t, newFakeCluster(t), &judgetest.Masters{Err: tc.err}, tc.mode, false)
 		if got := g.as(t, program{key: annKey})("GET /"); got.status != tc.want {

@@ -31,8 +31,7 @@
 //   - A path is authorized before anything is looked up for it, in a cache or elsewhere.
 //   - Every byte of an answer belongs to the version that its ETag names. A failure after the
 //     headers closes the connection, so that no client takes a part for the whole.
-//   - An object in S3 is answered with its metadata or not at all, unless its worker is of an
-//     earlier release.
+//   - An object in S3 is answered with its metadata or not at all.
 //   - Nothing is committed, and no part counts, before its length, its signatures and every
 //     digest that came with it are verified.
 //   - A write that asks for an unsupported feature, such as an object lock, is refused.

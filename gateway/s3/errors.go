@@ -82,7 +82,7 @@ func apiErrorOf(err error) *apiError {
 		e.status, e.code = http.StatusConflict, "OperationAborted"
 	case errs.Throttled:
 		e.status, e.code = http.StatusServiceUnavailable, "SlowDown"
-	case errs.Unavailable, errs.NotLeader, errs.Timeout, errs.Canceled, errs.Busy, errs.NoSpace, errs.NotCached, errs.Stale:
+	case errs.Unavailable, errs.NotLeader, errs.Timeout, errs.Canceled, errs.Busy, errs.NoSpace, errs.NotCached, errs.Stale, errs.Incompatible:
 		// Clients try again.
 		e.status, e.code = http.StatusServiceUnavailable, codeUnavailable
 	case errs.Unknown, errs.Corrupt, errs.Internal:

@@ -15,7 +15,7 @@ import (
 )
 
 // What only an S3 server knows or can do is forwarded to it, by the leader. Where that is not
-// possible, because of the under-store or an earlier release, the gateway answers by itself.
+// possible, because of the under-store, the gateway answers by itself.
 
 // errNotForwarded says that nothing was sent to the server.
 var errNotForwarded error = errs.E(errs.Unsupported, "", "", errors.New("the request cannot be forwarded to the under-store"))

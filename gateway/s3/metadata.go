@@ -2,12 +2,10 @@ package s3
 
 import (
 	"context"
-	"errors"
 	"net/http"
 	"strings"
 
 	"millrace/client"
-	"millrace/internal/errs"
 	"millrace/internal/objmeta"
 )
 
@@ -20,12 +18,10 @@ const (
 )
 
 // metadata returns the headers that are stored with an object. Only objects in S3 and files
-// in the cluster's tree have any, and workers of an earlier release do not know them.
+// in the cluster's tree have any.
 func (f opened) metadata(ctx context.Context, o client.MetadataOptions) (map[string]string, error) {
 	if d, ok := f.File.(describer); ok && (f.inS3 || f.Entry().Inode() != nil) {
-		if all, err := d.Metadata(ctx, o); !errors.Is(err, errs.Unsupported) {
-			return all, err
-		}
+		return d.Metadata(ctx, o)
 	}
 	return nil, nil //nolint:nilnil // it has none
 }

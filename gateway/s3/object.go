@@ -54,7 +54,7 @@ func (s *Server) withObject(ctx context.Context, c *call, answer func(opened) er
 // version is what an answer says of an object.
 type version struct {
 	etag     string // with quotes
-	alias    string // the ETag that SDKs and gateways of earlier releases show, if that is another
+	alias    string // the ETag that SDKs show, if that is another
 	modified time.Time
 	size     int64
 }

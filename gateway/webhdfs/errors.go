@@ -48,7 +48,7 @@ func exceptionOf(err error) exception {
 		return exception{"java.lang.IllegalArgumentException", http.StatusBadRequest}
 	case errs.Unsupported:
 		return unsupported()
-	case errs.Unavailable, errs.Timeout, errs.Throttled, errs.NotLeader:
+	case errs.Unavailable, errs.Timeout, errs.Throttled, errs.NotLeader, errs.Incompatible:
 		return exception{"org.apache.hadoop.ipc.RetriableException", http.StatusServiceUnavailable}
 	case errs.Unknown, errs.Internal, errs.Corrupt:
 		return exception{"java.io.IOException", http.StatusInternalServerError}

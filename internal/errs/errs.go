@@ -14,28 +14,29 @@ type Kind uint16
 
 // The kinds and their wire numbers. Numbers are never changed or reused.
 const (
-	Unknown     Kind = 0  // not classified: a defect or a failure without a better name
-	NotFound    Kind = 1  // the name does not exist
-	Permission  Kind = 2  // the under-store or Millrace refuses the caller
-	Stale       Kind = 3  // the object's version is no longer the one asked for
-	Invalid     Kind = 4  // the request itself is wrong; repeating it cannot help
-	Exists      Kind = 5  // the name is taken
-	NotDir      Kind = 6  // a directory is needed, the name is a file
-	IsDir       Kind = 7  // a file is needed, the name is a directory
-	NotEmpty    Kind = 8  // the thing still holds others
-	NoSpace     Kind = 9  // no space can be freed
-	NotLeader   Kind = 10 // this master does not lead; another may
-	Corrupt     Kind = 11 // bytes do not match their checksum or their description
-	Unavailable Kind = 12 // the other side cannot be reached or cannot serve now; try later
-	Throttled   Kind = 13 // the other side asks for fewer requests
-	Timeout     Kind = 14 // the deadline passed first
-	Canceled    Kind = 15 // the caller gave up
-	Unsupported Kind = 16 // not offered here
-	ReadOnly    Kind = 17 // writing is not allowed here
-	NotCached   Kind = 18 // not in the cache, and the request said not to fetch
-	Busy        Kind = 19 // in use; end the use first
-	Internal    Kind = 20 // an invariant of Millrace is broken: a defect
-	CrossStore  Kind = 21 // the under-store cannot rename this; copy and remove it instead
+	Unknown      Kind = 0  // not classified: a defect or a failure without a better name
+	NotFound     Kind = 1  // the name does not exist
+	Permission   Kind = 2  // the under-store or Millrace refuses the caller
+	Stale        Kind = 3  // the object's version is no longer the one asked for
+	Invalid      Kind = 4  // the request itself is wrong; repeating it cannot help
+	Exists       Kind = 5  // the name is taken
+	NotDir       Kind = 6  // a directory is needed, the name is a file
+	IsDir        Kind = 7  // a file is needed, the name is a directory
+	NotEmpty     Kind = 8  // the thing still holds others
+	NoSpace      Kind = 9  // no space can be freed
+	NotLeader    Kind = 10 // this master does not lead; another may
+	Corrupt      Kind = 11 // bytes do not match their checksum or their description
+	Unavailable  Kind = 12 // the other side cannot be reached or cannot serve now; try later
+	Throttled    Kind = 13 // the other side asks for fewer requests
+	Timeout      Kind = 14 // the deadline passed first
+	Canceled     Kind = 15 // the caller gave up
+	Unsupported  Kind = 16 // not offered here
+	ReadOnly     Kind = 17 // writing is not allowed here
+	NotCached    Kind = 18 // not in the cache, and the request said not to fetch
+	Busy         Kind = 19 // in use; end the use first
+	Internal     Kind = 20 // an invariant of Millrace is broken: a defect
+	CrossStore   Kind = 21 // the under-store cannot rename this; copy and remove it instead
+	Incompatible Kind = 22 // the other side speaks another version of the protocol
 )
 
 var kindText = [...]string{ //nolint:gochecknoglobals // a constant table
@@ -46,6 +47,7 @@ var kindText = [...]string{ //nolint:gochecknoglobals // a constant table
 	Unavailable: "unavailable", Throttled: "throttled", Timeout: "timed out",
 	Canceled: "canceled", Unsupported: "not supported", ReadOnly: "read-only",
 	NotCached: "not cached", Busy: "busy", Internal: "internal error", CrossStore: "cannot be renamed",
+	Incompatible: "incompatible version",
 }
 
 // String returns the kind's name as it stands in messages.

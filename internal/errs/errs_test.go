@@ -40,7 +40,8 @@ func TestKindNumbers(t *testing.T) {
 		{errs.Busy, 19, "busy"},
 		{errs.Internal, 20, "internal error"},
 		{errs.CrossStore, 21, "cannot be renamed"},
-		{errs.Kind(22), 22, "unknown error"}, // of a later release
+		{errs.Incompatible, 22, "incompatible version"},
+		{errs.Kind(23), 23, "unknown error"}, // of a later release
 	} {
 		if uint16(tc.kind) != tc.number {
 			t.Errorf("%v has number %d, want %d", tc.kind, tc.kind, tc.number)

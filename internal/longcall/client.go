@@ -88,9 +88,9 @@ func startPolling(ctx context.Context, cc grpc.ClientConnInterface, every time.D
 
 func (p *poller) run(ctx context.Context, server api.ProgressServiceClient, id string, every time.Duration) {
 	for {
-		now, err := server.GetProgress(ctx, &api.GetProgressRequest{Call: id})
+		now, _ := server.GetProgress(ctx, &api.GetProgressRequest{Call: id}) // a failure is no progress
 		p.advanceTo(now)
-		if errors.Is(err, errs.Unsupported) || wait.For(ctx, every) != nil {
+		if wait.For(ctx, every) != nil {
 			return
 		}
 	}

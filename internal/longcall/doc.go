@@ -6,6 +6,5 @@
 // Invariants:
 //   - Only work counts as progress. A server that answers polls while its disk hangs times out.
 //   - A call that ends before the first poll costs no further request.
-//   - A server of an earlier release reports nothing, so its calls must end within one timeout.
 //   - A server keeps a call's progress only while the call runs.
 package longcall

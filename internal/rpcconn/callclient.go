@@ -19,7 +19,6 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"millrace/api"
-	"millrace/internal/errs"
 	"millrace/internal/security"
 )
 
@@ -28,8 +27,6 @@ const (
 	maxIdle = 64
 	// maxOnStream is the size in bytes above which a request gains nothing from one.
 	maxOnStream = 1 << 20
-	// askAgainAfter is for how long a server without call streams is not asked for one.
-	askAgainAfter = time.Minute
 )
 
 // errNotBegun says that the server has certainly not begun a call.
@@ -53,9 +50,8 @@ func isFrequent(method string) bool {
 type streamPool struct {
 	through security.Transport
 
-	mu      sync.Mutex
-	idle    []*callStream // the one that was used last is last
-	refused time.Time     // when the server has last had none
+	mu   sync.Mutex
+	idle []*callStream // the one that was used last is last
 }
 
 // callStream is the client's end of one. It carries one call at a time.
@@ -118,15 +114,9 @@ func (p *streamPool) take(ctx context.Context, cc *grpc.ClientConn) (s *callStre
 	if last := len(p.idle) - 1; last >= 0 {
 		s, p.idle = p.idle[last], p.idle[:last]
 	}
-	refused := p.refused
-	if p.mu.Unlock(); s != nil || time.Since(refused) < askAgainAfter {
-		return s
-	}
-	s, err := openStream(ctx, cc)
-	if errors.Is(err, errs.Unsupported) {
-		p.mu.Lock()
-		defer p.mu.Unlock()
-		p.refused = time.Now()
+	p.mu.Unlock()
+	if s == nil {
+		s, _ = openStream(ctx, cc) // the plain call says why there is none
 	}
 	return s
 }

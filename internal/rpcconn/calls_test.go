@@ -350,28 +350,6 @@ func TestALongCallReportsItsProgress(t *testing.T) {
 	})
 }
 
-func TestAnOlderServerIsAskedForAStreamOnce(t *testing.T) {
-	t.Parallel()
-	var streams, calls atomic.Int64
-	cc, err := Dial(answering(t, func(_ any, s grpc.ServerStream) error {
-		if method, _ := grpc.MethodFromServerStream(s); method == api.CallService_Calls_FullMethodName {
-			streams.Add(1)
-			return errs.Unsupported
-		}
-		calls.Add(1)
-		return s.SendMsg(&api.TreeLookupReply{})
-	}), security.Transport{})
-	must.OK(t, err)
-	defer cc.Close()
-	for range 5 {
-		_, err := api.NewTreeServiceClient(cc).Lookup(t.Context(), &api.TreeLookupRequest{})
-		must.OK(t, err)
-	}
-	if streams.Load() != 1 || calls.Load() != 5 {
-		t.Errorf("%d streams, %d calls", streams.Load(), calls.Load())
-	}
-}
-
 func TestMessagesOnStreamsAreBounded(t *testing.T) {
 	onStreams(t, func(t streamTest) {
 		r := t.startSimple()

@@ -47,8 +47,9 @@ func Dial(address string, through security.Transport) (*grpc.ClientConn, error) 
 		grpc.WithPerRPCCredentials(through.GRPCToken()),
 		grpc.WithNoProxy(),
 		grpc.WithStaticStreamWindowSize(window), grpc.WithStaticConnWindowSize(window),
-		grpc.WithChainUnaryInterceptor(rpcerr.UnaryClientInterceptor, (&streamPool{through: through}).intercept),
-		grpc.WithStreamInterceptor(rpcerr.StreamClientInterceptor),
+		grpc.WithChainUnaryInterceptor(rpcerr.UnaryClientInterceptor, explainUnary, (&streamPool{through: through}).intercept),
+		grpc.WithChainStreamInterceptor(rpcerr.StreamClientInterceptor, explainStream),
+		grpc.WithUserAgent(userAgent()),
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(MaxMessage), grpc.MaxCallSendMsgSize(MaxMessage)),
 		grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: pingAfter, Timeout: pingWait}),
 		// gRPC's own pauses grow to two minutes, in which all calls fail with what
@@ -71,8 +72,9 @@ func Dial(address string, through security.Transport) (*grpc.ClientConn, error) 
 func ServerOptions(through security.Transport) []grpc.ServerOption {
 	return []grpc.ServerOption{
 		grpc.Creds(through.GRPC()),
-		grpc.ChainUnaryInterceptor(rpcerr.UnaryServerInterceptor),
-		grpc.ChainStreamInterceptor(rpcerr.StreamServerInterceptor),
+		grpc.ChainUnaryInterceptor(rpcerr.UnaryServerInterceptor, checkUnary),
+		grpc.ChainStreamInterceptor(rpcerr.StreamServerInterceptor, checkStream),
+		grpc.UnknownServiceHandler(unknownMethod),
 		grpc.ForceServerCodecV2(newServerCodec()),
 		grpc.StaticStreamWindowSize(window), grpc.StaticConnWindowSize(window),
 		grpc.NumStreamWorkers(streamWorkers),

@@ -9,9 +9,10 @@
 //
 // The calls that are made for each file share pooled call streams (api.CallService), which saves an HTTP/2 stream, its
 // headers and a goroutine for each. If both ends are in one process, such a stream only authenticates its caller, and
-// the messages go by channels. A server of an earlier release gets plain calls.
+// the messages go by channels.
 //
 // Invariants:
+//   - No handler sees a call of another protocol number (protocol.go).
 //   - A call has the same interceptors, metadata, deadline, bounds and errors on every transport. Nothing else of
 //     its context reaches the handler.
 //   - A call is sent again, the plain way, only if the server has certainly not begun it. If its stream breaks,

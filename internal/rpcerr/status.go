@@ -165,7 +165,7 @@ func codeOf(kind errs.Kind) codes.Code {
 		return codes.AlreadyExists
 	case errs.Stale:
 		return codes.Aborted
-	case errs.NotDir, errs.IsDir, errs.NotEmpty, errs.NotLeader, errs.NotCached, errs.Busy, errs.CrossStore:
+	case errs.NotDir, errs.IsDir, errs.NotEmpty, errs.NotLeader, errs.NotCached, errs.Busy, errs.CrossStore, errs.Incompatible:
 		return codes.FailedPrecondition
 	case errs.NoSpace, errs.Throttled:
 		return codes.ResourceExhausted

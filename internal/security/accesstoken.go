@@ -40,8 +40,7 @@ type (
 		Name   []byte
 		Paths  [][]byte
 		Expiry int64 // Unix ms
-		// Writes are the indexes of the paths that may be written, too. Older workers skip what
-		// follows the fields that they know.
+		// Writes are the indexes of the paths that may be written, too.
 		Writes []int `asn1:"optional"`
 	}
 )

@@ -33,8 +33,7 @@ type relayed struct {
 }
 
 // Relay returns the Transport by which a master calls masters for others. It shows no
-// certificate, so that a call has the rights of whom OnBehalfOf names, and else none. That
-// holds at masters of earlier releases too, which know tokens and ignore vouchers.
+// certificate, so that a call has the rights of whom OnBehalfOf names, and else none.
 func (t Transport) Relay() Transport {
 	t.relay = true
 	return t

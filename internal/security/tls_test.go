@@ -2,7 +2,6 @@ package security_test
 
 import (
 	"bufio"
-	"encoding/asn1"
 	"fmt"
 	"io"
 	"log/slog"
@@ -190,17 +189,6 @@ func TestPass(t *testing.T) {
 		pass := sign(a.Transport(security.Master, "m"))
 		if got, err := worker.VerifyPass(pass); err != nil || !cmp.Equal(got, want) {
 			t.Errorf("%+v, %v", got, err)
-		}
-		var signed struct{ Content []byte }
-		var older struct { // as workers read it that know no writes
-			Name   []byte
-			Paths  [][]byte
-			Expiry int64
-		}
-		_, err := asn1.Unmarshal(pass, &signed)
-		must.OK(t, err)
-		if _, err := asn1.Unmarshal(signed.Content, &older); err != nil || len(older.Paths) != 2 || older.Expiry != want.Expiry.UnixMilli() {
-			t.Errorf("an older worker reads %+v, %v", older, err)
 		}
 		for i := range pass {
 			altered := slices.Clone(pass)

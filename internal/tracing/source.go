@@ -13,7 +13,7 @@ const (
 	Cache       Sources = 1 << iota // the cache of the worker that was asked
 	Peer                            // another worker, through the one that was asked
 	UnderStore                      // the reader waited for the under-store
-	Worker                          // a worker of an older version, which does not say more
+	Worker                          // a worker that does not say more
 	LocalFile                       // a cached file on this host, without a request to a worker
 	Buffer                          // what the mount read when the file was opened
 	Passthrough                     // the kernel reads a cached file by itself

@@ -20,6 +20,7 @@ import (
 
 	"millrace/internal/child"
 	"millrace/internal/errs"
+	"millrace/internal/protocol"
 )
 
 const (
@@ -45,13 +46,13 @@ func Executable() (string, error) {
 	return ownBinary, nil
 }
 
-// Check runs a binary with the arguments of this process, and fails unless it could take over state of a format.
-func (p *Process) Check(ctx context.Context, binary string, format int) error {
+// Check runs a binary with the arguments of this process, and fails unless it could take over its state.
+func (p *Process) Check(ctx context.Context, binary string) error {
 	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
 	defer cancel()
 	answer, said := child.NewTail(len(checkPassed)), child.NewTail(1<<10)
 	cmd := exec.CommandContext(ctx, binary)
-	cmd.Args, cmd.Env = p.argv, append(slices.Clone(p.environ), checkEnv+"="+strconv.Itoa(format))
+	cmd.Args, cmd.Env = p.argv, append(slices.Clone(p.environ), checkEnv+"="+strconv.Itoa(protocol.Number))
 	cmd.Stdout, cmd.Stderr, cmd.WaitDelay = answer, said, time.Second
 	if err := cmd.Run(); err != nil || answer.String() != checkPassed {
 		return fmt.Errorf("%s cannot take over: %s", binary, cmp.Or(strings.TrimSpace(said.String()), cmp.Or(err, errors.New("it did not answer the check")).Error()))

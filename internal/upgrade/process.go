@@ -21,7 +21,7 @@ const (
 	manifestEnv = "_MILLRACE_UPGRADE"
 	// supervisorEnv names the socket to the supervisor.
 	supervisorEnv = "_MILLRACE_SUPERVISOR"
-	// checkEnv has the format of the state that a binary is asked about. It answers with checkPassed.
+	// checkEnv has the protocol number of the process that asks a binary about its state. It answers with checkPassed.
 	checkEnv    = "_MILLRACE_UPGRADE_CHECK"
 	checkPassed = "can take over"
 
@@ -141,13 +141,13 @@ func (p *Process) ReadConfig(name string) (_ []byte, err error) {
 	return p.config, err
 }
 
-// Checking returns the format of the state that this process is only to check whether it could take over; else 0.
+// Checking returns the protocol number of a process whose state this one is only to check that it could take over; else 0.
 // It then calls PassCheck or fails, and starts nothing.
-func (p *Process) Checking() (format int) {
+func (p *Process) Checking() (number int) {
 	if p != nil {
-		format = p.check
+		number = p.check
 	}
-	return format
+	return number
 }
 
 // PassCheck answers the check.

@@ -30,8 +30,8 @@ const (
 type Request struct {
 	// Binary is the absolute path of what it is to execute. Without one, the sender takes over.
 	Binary string `json:"binary"`
-	// Format is the newest format of state that such a sender reads.
-	Format int `json:"format"`
+	// Protocol is the number of such a sender.
+	Protocol int `json:"protocol"`
 	// Options are mount options that the sender expects to be in effect.
 	Options string `json:"options"`
 }

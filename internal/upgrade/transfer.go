@@ -8,6 +8,8 @@ import (
 	"os"
 	"slices"
 	"time"
+
+	"millrace/internal/protocol"
 )
 
 // filesAtOnce is below the kernel's limit for one message.
@@ -73,14 +75,14 @@ func (p *Process) Give(ctx context.Context, to *Conn, s State, names ...string) 
 }
 
 // Take makes this process the successor of the one that has a data directory.
-func (p *Process) Take(ctx context.Context, dir string, format int) error {
+func (p *Process) Take(ctx context.Context, dir string) error {
 	from, err := Dial(dir, os.Geteuid())
 	if err != nil {
 		return err
 	}
 	defer context.AfterFunc(ctx, func() { _ = from.Close() })()
 	var last part
-	if err = from.send(Request{Format: format}); err == nil {
+	if err = from.send(Request{Protocol: protocol.Number}); err == nil {
 		last, err = from.receiveState()
 	}
 	if err != nil {

@@ -17,7 +17,6 @@ import (
 
 	"millrace/block"
 	"millrace/client"
-	"millrace/internal/feature"
 	"millrace/internal/must"
 	"millrace/internal/testmode"
 	"millrace/test/harness"
@@ -183,22 +182,12 @@ func TestShardsComeWithAge(t *testing.T) {
 		r.put(t, cl, fmt.Sprint("/scratch/small/", i), 100<<10)
 	}
 	r.awaitCopies(t, 3)
-	uses := func() bool {
-		st, err := cl.Status(bounded(t))
-		must.OK(t, err)
-		return slices.ContainsFunc(st.Features, func(f client.UsedFeature) bool { return f.Name == feature.Erasure })
-	}
 	for _, wrong := range []string{"encode_after=0", "encode_after=soon"} {
 		r.refuses(t, "such as 168h, or never", "ufs", "set", "/scratch", wrong)
 	}
 	r.bind(t, "/single", "copies=1")
 	r.refuses(t, "with copies=1", "encode", "/single")
-	if uses() {
-		t.Fatal("the feature is used, and nothing is encoded")
-	}
-	if r.run(t, "ufs", "set", "/scratch", "encode_after=2s"); !uses() {
-		t.Fatal("the feature is not used")
-	}
+	r.run(t, "ufs", "set", "/scratch", "encode_after=2s")
 	r.awaitShards(t)
 	for i := range 150 {
 		path := fmt.Sprint("/scratch/small/", i)

@@ -76,7 +76,7 @@ func TestSuccessorOfAMountHangs(t *testing.T) {
 	dir, err := fuse.DataDirOf(n.path("pods/v"))
 	n.must(err)
 	var successor upgrade.Process
-	n.must(successor.Take(t.Context(), dir, fuse.StateFormat()))
+	n.must(successor.Take(t.Context(), dir))
 	n.must(n.has("container/c", "c"))
 	if _, err := successor.Commit(""); err == nil {
 		t.Error("both processes have the mount")

@@ -70,9 +70,6 @@ func TestBoundAgain(t *testing.T) {
 	if got := s.proxy.Snapshot().Get - gets; got != 1 {
 		t.Errorf("%d GETs, want one: of the object that has changed", got)
 	}
-	if text := u.run("status"); !strings.Contains(text, "not possible to versions that lack ufs-rebind") {
-		t.Errorf("status does not say what closed the way back:\n%s", text)
-	}
 	if text := u.run("ufs", "rm", "--free", "/again"); !strings.Contains(text, "freed ") || strings.Contains(text, "freed 0 ") {
 		t.Errorf("ufs rm --free says %q", text)
 	}

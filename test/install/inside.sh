@@ -26,8 +26,9 @@ life() {
 
 	echo "=== $kind: the upgrade keeps the cache"
 	rm $dropins/old.conf
+	run "systemctl stop 'millrace@*'"
 	run "$install /test/new/*.$kind"
-	run "systemctl try-restart 'millrace@*'"
+	run 'systemctl start millrace@master millrace@worker && millrace status --wait 1m >/dev/null'
 	run 'systemctl enable --now millrace@gateway'
 	run 'setpriv --reuid 65534 --regid 65534 --clear-groups perl -MIO::Socket::UNIX -e "IO::Socket::UNIX->new(shift) or die" /run/millrace/gateway.sock'
 	run 'millrace cat /shard | cmp - /srv/data/shard'

@@ -6,12 +6,14 @@ import (
 	"io"
 	"os/exec"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 
 	"go.yaml.in/yaml/v3"
 
 	"millrace/internal/must"
+	"millrace/internal/protocol"
 	"millrace/internal/testenv"
 	"millrace/internal/testmode"
 	"millrace/launch"
@@ -81,6 +83,9 @@ func checkPods(t *testing.T, manifests string) {
 		name, pod := at(o, "metadata.name"), at(o, "spec.template.spec")
 		if data, _ := o["data"].(object); data["millrace.toml"] != nil {
 			files[name] = data["millrace.toml"].(string)
+		}
+		if labels, ok := at(o, "spec.template.metadata.labels").(object); ok && labels["millrace/protocol"] != strconv.Itoa(protocol.Number) {
+			t.Errorf("%s has the labels %v, and the program protocol %d", name, labels, protocol.Number)
 		}
 		for _, c := range slices.Concat(list(pod, "containers"), list(pod, "initContainers")) {
 			var env launch.Environ

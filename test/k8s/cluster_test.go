@@ -76,6 +76,8 @@ func TestCluster(t *testing.T) {
 	o.run(look, "kubectl delete job idle")
 	o.wantNothingLeft()
 
+	o.stopAndUpgrade()
+
 	o.step("Uninstall, keeping the masters' claims")
 	o.run("helm -n millrace uninstall millrace --wait --cascade foreground")
 	o.follow("Make certificates")
@@ -91,6 +93,18 @@ func TestCluster(t *testing.T) {
 	o.writeCheckpoint()
 	o.run("kubectl delete pod direct", millrace+"status")
 	o.wantNothingLeft()
+}
+
+// stopAndUpgrade has the mounter look like one of a release, whose pods have no protocol number.
+func (o *operator) stopAndUpgrade() {
+	o.step("An upgrade to another protocol number is refused beside an old mounter, and works after a stop")
+	const upgrade = "helm -n millrace upgrade millrace etc/helm --reuse-values --wait=legacy"
+	o.run(millrace+"load /datasets", kube+"label pod"+component+"mounter millrace/protocol-")
+	if out, err := o.try(upgrade); err == nil || !strings.Contains(out, "speaks protocol 1") {
+		o.t.Fatalf("the upgrade is not refused: %s", out)
+	}
+	o.follow("Stop the cluster")
+	o.run(upgrade, millrace+"status --wait 2m", millrace+"du --cached /datasets | grep 100")
 }
 
 // upgradeMounter does so twice, under a program whose descriptor and working directory a restarted mount would lose.

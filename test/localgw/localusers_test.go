@@ -21,6 +21,7 @@ import (
 	"millrace/blockio"
 	"millrace/internal/access"
 	"millrace/internal/must"
+	"millrace/internal/protocol"
 	"millrace/internal/rpcerr"
 	"millrace/internal/testenv"
 	"millrace/test/harness"
@@ -72,6 +73,7 @@ func (u localUser) request(ctx context.Context, p *harness.Process, method, page
 
 func (u localUser) call(ctx context.Context, p *harness.Process, method string) error {
 	cc, err := grpc.NewClient(p.Address("grpc"), grpc.WithTransportCredentials(insecure.NewCredentials()),
+		grpc.WithUserAgent(fmt.Sprint("millrace/", protocol.Number)),
 		grpc.WithContextDialer(func(ctx context.Context, address string) (net.Conn, error) { return u.dial(ctx, "tcp", address) }))
 	if err != nil {
 		return err

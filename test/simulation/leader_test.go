@@ -43,7 +43,7 @@ type term struct {
 func (w *world) elect() {
 	m := &term{process: newProcess(masters), w: w, missed: map[uint64]int{}}
 	m.keeper = upkeep.New(upkeep.Deps{
-		Trees: m.trees, Apply: m.apply, Cluster: m.cluster, Bandwidth: w.Bandwidth, Log: w.logger(masters), UseErasure: func(context.Context, bool) error { return nil },
+		Trees: m.trees, Apply: m.apply, Cluster: m.cluster, Bandwidth: w.Bandwidth, Log: w.logger(masters),
 		Dial: func(k upkeep.Worker) (api.ReplicaServiceClient, error) { return w.dial(m.process, k.Address) },
 	})
 	w.change(func() { w.term = m })

@@ -20,7 +20,7 @@ import (
 	"millrace/test/harness"
 )
 
-// cluster is a cluster of a release, with a mount and an S3 server, that is upgraded to this build.
+// cluster is one that is upgraded. startCluster gives it a release, a mount and an S3 server.
 type cluster struct {
 	*harness.Cluster
 
@@ -45,19 +45,16 @@ type listing struct {
 
 func startCluster(t *testing.T, release testenv.Release, secure bool) *cluster {
 	t.Helper()
-	testenv.Require(t, testenv.Released, testenv.Fuse)
+	testenv.Require(t, testenv.Fuse)
 	c := &cluster{t: t, release: release, secure: secure, server: testenv.StartS3(t), trees: map[string]string{}}
-	binary, err := release.Binary(t.Context())
-	must.OK(t, err)
 	c.proxy = testenv.Proxy(t, c.server.Endpoint)
 	c.proxy.Inject(func(r *http.Request, op string) testenv.Fault {
 		fault, _ := c.faults.LoadOrStore(op+" "+strings.Split(r.URL.Path, "/")[1], testenv.Fault{})
 		return fault.(testenv.Fault) //nolint:forcetypeassert // nothing else is stored
 	})
 	cfg := harness.Config{
-		Binary: binary, Dir: t.TempDir(), Masters: 3, Workers: 3, Cache: "256MiB", Hosts: true, Secure: secure, LocalRoots: []string{os.TempDir()},
-		// A hedged read may have a second worker fetch what is cached.
-		Env: append(c.server.Env(), "MILLRACE_CLIENT_RETRY_FOR="+waitTimeout.String(), "MILLRACE_CLIENT_HEDGE_SHARE=0"),
+		Binary: binaryOf(t, release), Dir: t.TempDir(), Masters: 3, Workers: 3, Cache: "256MiB", Hosts: true, Secure: secure, LocalRoots: []string{os.TempDir()},
+		Env: append(c.server.Env(), clientEnv()...),
 	}
 	if release.AtLeast(testenv.ThirdRelease) {
 		cfg.Workers, cfg.WorkerTOML = block.Shards+1, fmt.Sprintf("durable_dir = %q", durableDir(t))
@@ -65,17 +62,16 @@ func startCluster(t *testing.T, release testenv.Release, secure bool) *cluster {
 	if secure {
 		c.Cluster = c.withCertificates(cfg)
 	} else {
-		c.Cluster, err = harness.New(cfg)
+		made, err := harness.New(cfg)
 		must.OK(t, err)
+		c.Cluster = made
 	}
 	c.EndWith(t)
 	must.OK(t, c.Start(bounded(t)))
 	if secure {
 		c.run("access", "grant", harness.MountName, "write", "/")
 	}
-	c.mount, err = c.AddMount()
-	must.OK(t, err)
-	must.OK(t, c.mount.Launch(bounded(t)))
+	c.addMount()
 	return c
 }
 
@@ -147,7 +143,9 @@ func (c *cluster) bind(path, uri string, options ...string) {
 	}
 	c.run(args...)
 	c.run("status", "--wait", waitTimeout.String())
-	c.restartMount() // which may have cached the root, or be read-only so far
+	if c.mount != nil && c.release != "" {
+		c.restartMount() // which may have cached the root, or be read-only so far
+	}
 }
 
 // inject has all requests of an operation on a bucket meet a fault.

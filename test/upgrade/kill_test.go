@@ -143,13 +143,7 @@ func (c *cluster) restartMount() {
 func (c *cluster) compareOnEachMaster() {
 	c.t.Helper()
 	for _, p := range slices.Backward(c.Masters()) {
-		must.OK(c.t, harness.Until(bounded(c.t), func() error {
-			_, err := c.Run(bounded(c.t), "masters", "transfer", p.Name)
-			if !p.Leads(c.t.Context()) {
-				return errors.Join(fmt.Errorf("%s does not lead", p.Name), err)
-			}
-			return nil
-		}))
+		c.lead(p)
 		c.compareListings()
 	}
 }

@@ -2,9 +2,12 @@ package upgrade
 
 import (
 	"context"
+	"errors"
 	"flag"
 	"fmt"
 	"os"
+	"os/exec"
+	"path/filepath"
 	"testing"
 	"time"
 
@@ -17,8 +20,13 @@ import (
 // since it only decides how long a broken build takes to fail.
 const waitTimeout = 90 * time.Second
 
-// binaryEnv names this build's millrace.
-const binaryEnv = "MILLRACE_BINARY"
+const (
+	// binaryEnv names this build's millrace.
+	binaryEnv = "MILLRACE_BINARY"
+	// nextEnv names another build of the same source, which has nextVersion.
+	nextEnv     = "NEXT_BINARY"
+	nextVersion = "the-next"
+)
 
 func TestMain(m *testing.M) {
 	opener.Main()
@@ -43,12 +51,23 @@ func buildAndRun(m *testing.M) int {
 		}
 	}
 	return testenv.WithProgram(func(binary string) int {
-		if err := os.Setenv(binaryEnv, binary); err != nil {
+		dir, err := os.MkdirTemp("", "millrace-next-")
+		if err == nil {
+			defer func() { _ = os.RemoveAll(dir) }()
+			err = errors.Join(os.Setenv(binaryEnv, binary), buildNext(filepath.Join(dir, "millrace")))
+		}
+		if err != nil {
 			fmt.Fprintln(os.Stderr, err)
 			return 1
 		}
 		return hosts.Main(m.Run, waitTimeout)
 	})
+}
+
+func buildNext(binary string) error {
+	build := exec.CommandContext(context.Background(), "go", "build", "-ldflags", "-s -w -X main.version="+nextVersion, "-o", binary, "millrace/cmd/millrace")
+	build.Stdout, build.Stderr = os.Stderr, os.Stderr
+	return errors.Join(build.Run(), os.Setenv(nextEnv, binary))
 }
 
 // bounded returns a context that ends after waitTimeout.

@@ -1,7 +1,6 @@
 package upgrade
 
 import (
-	"errors"
 	"os"
 	"strings"
 	"testing"
@@ -13,25 +12,19 @@ import (
 )
 
 // TestRecoverReleasedMaster recovers a directory of the released build. The two other masters
-// return with that build, elect a leader, and do not reach the survivor's log.
+// are upgraded and return, and end without reaching the survivor's log.
 func TestRecoverReleasedMaster(t *testing.T) {
 	testmode.Long(t)
 	t.Parallel()
-	testenv.Require(t, testenv.Released)
 	ctx := bounded(t)
-	released, err := testenv.FirstRelease.Binary(ctx)
-	must.OK(t, err)
-	c, err := harness.New(harness.Config{Binary: released, Dir: t.TempDir(), Masters: 3})
-	must.OK(t, err)
-	c.EndWith(t)
-	must.OK(t, c.Start(ctx))
+	c := startPlain(t, harness.Config{Binary: binaryOf(t, testenv.FirstRelease), Masters: 3})
 	run := func(args ...string) string {
 		t.Helper()
 		out, err := c.RunBy(ctx, os.Getenv(binaryEnv), args...)
 		must.OK(t, err)
 		return out
 	}
-	run("ufs", "add", "/before", "file://"+t.TempDir())
+	c.run("ufs", "add", "/before", "file://"+t.TempDir())
 	survivor, err := c.Leader(ctx)
 	must.OK(t, err)
 	for _, p := range c.Masters() {
@@ -43,14 +36,11 @@ func TestRecoverReleasedMaster(t *testing.T) {
 	must.OK(t, survivor.Ready(ctx))
 	run("ufs", "add", "/after", "file://"+t.TempDir())
 
-	old := c.Followers(survivor)
-	must.OK(t, errors.Join(old[0].Start(), old[1].Start()))
-	must.OK(t, survivor.Until(ctx, func() error {
-		if !old[0].Leads(ctx) && !old[1].Leads(ctx) || !strings.Contains(survivor.LogTail(), "is not of this group") {
-			return errors.New("the old masters have no leader, or were not refused")
-		}
-		return nil
-	}))
+	for _, p := range c.Followers(survivor) {
+		p.Use(os.Getenv(binaryEnv))
+		must.OK(t, p.Start())
+		must.Eventually(t, "an old master ends", func() bool { return !p.Running() && strings.Contains(p.Log(), "its group was replaced") })
+	}
 	if got := run("ufs", "ls", "--masters", survivor.Address("grpc")); !strings.Contains(got, "/before") || !strings.Contains(got, "/after") {
 		t.Errorf("the survivor has\n%s", got)
 	}

@@ -1,86 +1,103 @@
 package upgrade
 
 import (
-	"encoding/json"
 	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
-
-	"go.etcd.io/bbolt"
 
 	"millrace/internal/must"
+	"millrace/internal/protocol"
 	"millrace/internal/testenv"
 	"millrace/internal/testmode"
+	"millrace/launch/process"
 	"millrace/test/harness"
 )
 
-// useOfWorkers makes the state of a master that was stopped one in which a feature
-// was used that every worker must know.
-func useOfWorkers(t *testing.T, master *harness.Process) {
-	t.Helper()
-	db, err := bbolt.Open(filepath.Join(master.DataDir(), "state.db"), 0o600, &bbolt.Options{Timeout: time.Second})
-	must.OK(t, err)
-	err = db.Update(func(tx *bbolt.Tx) error {
-		bucket, key, meta := tx.Bucket([]byte("meta")), []byte("state"), map[string]any{}
-		if err := json.Unmarshal(bucket.Get(key), &meta); err != nil {
-			return err
+// namesMismatch returns nil if a text names both protocols, and the step.
+func namesMismatch(text string) error {
+	for _, part := range []string{"protocol 1 (release d706dbc8 or earlier)", fmt.Sprintf("protocol %d (version ", protocol.Number), "stop all processes"} {
+		if !strings.Contains(text, part) {
+			return fmt.Errorf("it does not say %q: %s", part, text)
 		}
-		meta["format"], meta["features"] = 2, []map[string]any{{"name": "ufs-set", "version": "v9", "workers": true}}
-		delete(meta, "summaries") // as any writer must that does not keep the digests: else this is damage
-		b, err := json.Marshal(meta)
-		if err != nil {
-			return err
-		}
-		return bucket.Put(key, b)
-	})
-	must.OK(t, errors.Join(err, db.Close()))
+	}
+	return nil
 }
 
-// TestReleasedWorkerIsRefused: a worker of the release that lacks what the cluster
-// uses is not let in, says why, and goes on asking until it is upgraded.
-func TestReleasedWorkerIsRefused(t *testing.T) {
+// TestOtherProtocolIsRefused starts a command, a worker and a master of one side in a cluster of the other.
+// Then the upgrade is finished, and nothing is lost.
+func TestOtherProtocolIsRefused(t *testing.T) {
 	testmode.Long(t)
 	t.Parallel()
-	testenv.Require(t, testenv.Released)
-	released, err := testenv.FirstRelease.Binary(t.Context())
-	must.OK(t, err)
-	c, err := harness.New(harness.Config{Binary: os.Getenv(binaryEnv), Dir: t.TempDir(), Masters: 1, Workers: 1, Cache: "64MiB"})
-	must.OK(t, err)
-	c.EndWith(t)
-	master, worker := c.Masters()[0], c.Workers()[0]
-	worker.Use(released)
-	must.OK(t, c.Start(bounded(t)))
+	for _, release := range []testenv.Release{testenv.FirstRelease, testenv.FourthRelease} {
+		for _, half := range []string{"one-upgraded", "one-left-behind"} {
+			t.Run(fmt.Sprintf("%.7s-%s", release, half), func(t *testing.T) {
+				t.Parallel()
+				released, now := binaryOf(t, release), os.Getenv(binaryEnv)
+				c := startPlain(t, harness.Config{Binary: released, Masters: 3, Workers: 2})
+				want := c.bindFiles()
+				ours, foreign := released, now
+				if half == "one-left-behind" {
+					ours, foreign = now, released
+				}
+				master, worker := c.Masters()[0], c.Workers()[0]
+				c.killAll()
+				c.Use(ours)
+				master.Use(foreign)
+				worker.Use(foreign)
+				c.startAll()
+				must.OK(t, c.Workers()[1].Ready(bounded(t)))
+				if ours == now { // a command of the release gives up at the first master that refuses it
+					c.wantFiles(want)
+				}
+				c.run("ufs", "add", "/later", "file://"+t.TempDir(), "--masters", c.Masters()[1].Address("grpc"))
 
-	// That release logs only the first of a series of errors, so it must not see the master down.
-	worker.Kill()
-	must.OK(t, master.Terminate(waitTimeout))
-	useOfWorkers(t, master)
-	must.OK(t, master.Launch(bounded(t)))
-	must.OK(t, worker.Start())
-	is := func(want string) {
-		t.Helper()
-		must.OK(t, worker.Until(bounded(t), func() error {
-			w, err := c.Worker(t.Context(), worker)
-			if err == nil && w.State != want {
-				err = fmt.Errorf("it is %s, not %s", w.State, want)
-			}
-			return err
-		}))
-	}
-	must.OK(t, worker.Until(bounded(t), func() error {
-		if !strings.Contains(worker.LogTail(), "it runs an earlier version, which lacks the feature ufs-set that this cluster uses") {
-			return errors.New("it does not say why it is refused")
+				_, err := c.RunBy(bounded(t), foreign, "ls", "/data", "--masters", c.Masters()[1].Address("grpc"))
+				must.OK(t, namesMismatch(fmt.Sprint(err)))
+				// An old master logs no refused call, so there the others do.
+				for _, p := range []*harness.Process{worker, map[string]*harness.Process{now: master, released: c.Masters()[1]}[foreign]} {
+					must.OK(t, p.Until(bounded(t), func() error { return namesMismatch(p.Log()) }))
+				}
+				if foreign == now {
+					must.OK(t, worker.Until(bounded(t), func() error { return namesMismatch(fmt.Sprint(process.CheckReady(t.Context(), worker.HTTP))) }))
+				}
+
+				c.killAll()
+				c.Use(now)
+				must.OK(t, c.Start(bounded(t)))
+				c.lead(master)
+				c.await([]string{"ufs", "ls"}, "/data", "/later")
+				c.wantFiles(want)
+			})
 		}
-		return nil
-	}))
-	is("suspect")
-	must.OK(t, worker.Terminate(waitTimeout))
-	worker.Use(os.Getenv(binaryEnv))
-	must.OK(t, worker.Start())
-	must.OK(t, worker.Ready(bounded(t)))
-	is("live")
+	}
+}
+
+// TestRemountOverTheReleaseIsRefused leaves the mount running, with a file that is being written.
+func TestRemountOverTheReleaseIsRefused(t *testing.T) {
+	testmode.Long(t)
+	t.Parallel()
+	testenv.Require(t, testenv.Fuse)
+	c, dir := startPlain(t, harness.Config{Binary: binaryOf(t, testenv.FourthRelease), Masters: 1, Workers: 1}), t.TempDir()
+	c.bind("/out", "file://"+dir, "write=through")
+	c.addMount()
+	f, err := os.Create(c.path("out/f"))
+	must.OK(t, err)
+	defer f.Close()
+	_, err = f.WriteString("before,")
+	must.OK(t, err)
+
+	_, err = harness.Run(bounded(t), process.Program{Binary: os.Getenv(binaryEnv)}, "remount", c.mount.MountPoint)
+	for _, part := range []string{"the mount speaks protocol 1", fmt.Sprint("the new binary protocol ", protocol.Number), "unmount it"} {
+		if !strings.Contains(fmt.Sprint(err), part) {
+			t.Errorf("it does not say %q: %v", part, err)
+		}
+	}
+	_, err = f.WriteString("after")
+	must.OK(t, errors.Join(err, f.Close()))
+	if got, err := os.ReadFile(filepath.Join(dir, "f")); string(got) != "before,after" {
+		t.Errorf("the file has %q: %v", got, err)
+	}
 }

@@ -21,12 +21,10 @@ import (
 func TestKillAndUpgradeUp(t *testing.T) {
 	testmode.Long(t)
 	t.Parallel()
-	testenv.Require(t, testenv.Released)
 	for _, release := range testenv.Releases() {
 		t.Run(string(release[:7]), func(t *testing.T) {
 			t.Parallel()
-			released, err := release.Binary(t.Context())
-			must.OK(t, err)
+			released := binaryOf(t, release)
 			server, want := testenv.StartS3(t), content("file", 700<<10)
 			bucket, proxy := server.Bucket(t, "data"), testenv.Proxy(t, server.Endpoint)
 			bucket.Put(t, "cached", want)

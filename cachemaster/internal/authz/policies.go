@@ -80,7 +80,6 @@ func policies() map[string]policy {
 		api.UFSService_RemoveUFS_FullMethodName: operating,
 		api.UFSService_ListUFS_FullMethodName:   anyone,
 
-		api.JobService_SubmitLoad_FullMethodName:     submitting,
 		api.JobService_PutList_FullMethodName:        submitting,
 		api.JobService_StartLoad_FullMethodName:      submitting,
 		api.JobService_StartCopy_FullMethodName:      {needs: copies, audited: true},
@@ -93,8 +92,6 @@ func policies() map[string]policy {
 		api.JobService_RemoveSchedule_FullMethodName: changingJob,
 		api.JobService_ListJobs_FullMethodName:       anyone,
 		api.JobService_ListSchedules_FullMethodName:  anyone,
-
-		api.JobService_StartCopyWithOptions_FullMethodName: {needs: copies, audited: true},
 
 		api.JobFileService_WriteJobFile_FullMethodName: masters,
 		api.JobFileService_ReadJobFile_FullMethodName:  masters,

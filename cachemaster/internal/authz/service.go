@@ -17,7 +17,6 @@ import (
 	"millrace/cachemaster/namespace"
 	"millrace/internal/access"
 	"millrace/internal/errs"
-	"millrace/internal/feature"
 	"millrace/internal/security"
 )
 
@@ -26,10 +25,7 @@ import (
 type Service struct {
 	api.UnimplementedAccessServiceServer
 
-	Raft     Raft
-	Features interface {
-		Use(ctx context.Context, names ...string) error
-	}
+	Raft Raft
 	// Leases are revoked by each change of access; see dirlease.Table.
 	Leases interface {
 		AwaitRevoked(ctx context.Context) error
@@ -136,9 +132,6 @@ func (s *Service) keyPair(accessKey string) (secret string, _ *api.Rights, _ err
 // change commits a command about access.
 func (s *Service) change(ctx context.Context, c fsm.Command) error {
 	if err := s.Raft.Confirm(ctx); err != nil {
-		return err
-	}
-	if err := s.Features.Use(ctx, feature.Access); err != nil {
 		return err
 	}
 	if _, err := s.Raft.Apply(ctx, c); err != nil {

@@ -13,7 +13,7 @@
 //     What does not match is never returned, applied or sent; the error is a damage.Error.
 //   - Once Deps.WALAllowed has said so and the disk has room, the newest entries are in the write-ahead log alone.
 //     No node starts without it then.
-//   - Only nodes of one generation connect to each other (see Origin).
+//   - Only nodes of one protocol number and one generation connect to each other (see Origin).
 //   - A vote or an acknowledgement counts only for the node that gave it, whatever its address (transport.go).
 //   - A "not leader" error is returned only for a change that will never be committed.
 package consensus

@@ -61,7 +61,8 @@ type Deps struct {
 	Applied func() uint64
 	// FSMFiles are the FSM's files in Dir. Disk space is reserved in them, as in the log.
 	FSMFiles []string
-	// WALAllowed reports whether the FSM's files keep every build from starting that would ignore the write-ahead log.
+	// WALAllowed reports whether a write-ahead log is wanted. The FSM's files must then keep every build from
+	// starting that would ignore it.
 	WALAllowed func() bool
 	// AddressOf returns where clients reach the node with an ID.
 	AddressOf func(id string) string

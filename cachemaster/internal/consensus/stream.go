@@ -15,6 +15,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"millrace/internal/fairshare"
+	"millrace/internal/protocol"
 	"millrace/internal/security"
 )
 
@@ -45,31 +46,44 @@ func newStreamLayer(l net.Listener, advertise net.Addr, s security.Transport) *s
 type streamConn struct {
 	net.Conn
 	layer   *streamLayer
-	awaited []byte // the greeting that the other side has yet to send
+	awaited []byte // the greeting, if the other side has yet to send it
 }
 
-// greeting returns what the connections of this generation begin with. The first
-// generation has none, and refuses the others' because no message of Raft begins so.
+// A connection begins with greetingMark, the protocol number (u16) and the generation (u64). No message
+// of Raft begins so, nor do the connections of protocol.Unnumbered.
+const greetingMark = 'P'
+
 func (s *streamLayer) greeting() []byte {
-	if g := s.generation.Load(); g != 0 {
-		return binary.BigEndian.AppendUint64([]byte{'G'}, g)
-	}
-	return nil
+	return binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint16([]byte{greetingMark}, protocol.Number), s.generation.Load())
 }
 
 // Read reads what follows the greeting.
 func (c *streamConn) Read(p []byte) (int, error) {
 	if c.awaited != nil {
-		got := make([]byte, len(c.awaited))
-		if _, err := io.ReadFull(c.Conn, got); err != nil {
+		if err := c.readGreeting(); err != nil {
 			return 0, err
-		}
-		if !bytes.Equal(got, c.awaited) {
-			return 0, fmt.Errorf("the master at %v is not of this group, which was restored or recovered: stop it, and empty its data directory", c.RemoteAddr())
 		}
 		c.awaited = nil
 	}
 	return c.Conn.Read(p)
+}
+
+func (c *streamConn) readGreeting() error {
+	got := make([]byte, len(c.awaited))
+	if _, err := io.ReadFull(c.Conn, got); err != nil {
+		return err
+	}
+	caller := protocol.Peer{Number: protocol.Unnumbered}
+	if got[0] == greetingMark {
+		caller.Number = int(binary.BigEndian.Uint16(got[1:]))
+	}
+	if err := protocol.Check(caller, protocol.Own()); err != nil {
+		return fmt.Errorf("the master at %v is refused: %w", c.RemoteAddr(), err)
+	}
+	if !bytes.Equal(got, c.awaited) {
+		return fmt.Errorf("the master at %v is not of this group, which was restored or recovered: stop it, and empty its data directory", c.RemoteAddr())
+	}
+	return nil
 }
 
 // Close closes the connection.
@@ -97,10 +111,8 @@ func (s *streamLayer) Dial(address raft.ServerAddress, timeout time.Duration) (n
 	if err != nil {
 		return nil, err
 	}
-	if greeting := s.greeting(); greeting != nil {
-		if _, err := c.Write(greeting); err != nil {
-			return nil, errors.Join(err, c.Close())
-		}
+	if _, err := c.Write(s.greeting()); err != nil {
+		return nil, errors.Join(err, c.Close())
 	}
 	return s.enter(c, nil)
 }

@@ -3,6 +3,7 @@
 package convert
 
 import (
+	"fmt"
 	"maps"
 	"slices"
 	"strings"
@@ -11,6 +12,7 @@ import (
 
 	"millrace/api"
 	"millrace/cachemaster/fsm"
+	"millrace/internal/errs"
 	"millrace/rule"
 )
 
@@ -115,4 +117,12 @@ func Rules(st *fsm.State) *api.Rules {
 		out.Rules = append(out.Rules, &api.Rule{Path: []byte(r.Path), Settings: r.Settings})
 	}
 	return out
+}
+
+// CheckBuild bounds what a member says of its program, which is kept in memory.
+func CheckBuild(op, id string, b *api.Build) error {
+	if n := len(b.GetVersion()); n > MaxIDLength {
+		return errs.E(errs.Invalid, op, id, fmt.Errorf("a version of %d bytes, at most %d are allowed", n, MaxIDLength))
+	}
+	return nil
 }

@@ -23,7 +23,6 @@
 //   - Times are saved every 200 ms, and before a leadership transfer. Only a directory's first change in an hour
 //     waits for that Raft write. So if the leader crashes, a directory changed in its last 200 ms can revert to an
 //     earlier time, by at most an hour.
-//   - Saving needs the feature directory-times. Until all masters have it, times are only in the leader's memory.
 package dirtimes
 
 import (
@@ -38,7 +37,6 @@ import (
 	"millrace/cachemaster/namespace"
 	"millrace/internal/changes"
 	"millrace/internal/errs"
-	"millrace/internal/feature"
 	"millrace/internal/wait"
 )
 
@@ -68,10 +66,8 @@ type Deps struct {
 	Saved func(fsm.DirID) (int64, error)
 	// PlaceOf resolves a path through the mount table.
 	PlaceOf func(path string) (namespace.Place, bool)
-	// UseFeature is features.Gate.UseIfKnown.
-	UseFeature func(ctx context.Context, name string) error
-	Now        func() time.Time
-	Log        *slog.Logger
+	Now     func() time.Time
+	Log     *slog.Logger
 }
 
 // Times are the modification times of directories. It is safe for concurrent use.
@@ -164,9 +160,6 @@ func (d *Times) save(ctx context.Context, needed func() bool) error {
 	}
 	if !needed() {
 		return nil
-	}
-	if err := d.UseFeature(ctx, feature.DirTimes); err != nil {
-		return err
 	}
 	for batch := range slices.Chunk(d.unsaved.list(), fsm.MaxDirTimesAtOnce) {
 		if _, err := d.Raft.Apply(ctx, fsm.Command{SetDirTimes: &fsm.SetDirTimes{Times: batch}}); err != nil {

@@ -58,9 +58,8 @@ func TestOnlyTheFirstChangeWaits(t *testing.T) {
 	saved, mount, now := savedTimes{}, fsm.Mount{URI: "s3://b"}, time.Now()
 	d := New(Deps{
 		Raft: saved, Now: func() time.Time { return now },
-		Saved:      func(id fsm.DirID) (int64, error) { return saved[id], nil },
-		PlaceOf:    func(p string) (namespace.Place, bool) { return namespace.Place{Mount: mount, Path: p[1:]}, true },
-		UseFeature: func(context.Context, string) error { return nil },
+		Saved:   func(id fsm.DirID) (int64, error) { return saved[id], nil },
+		PlaceOf: func(p string) (namespace.Place, bool) { return namespace.Place{Mount: mount, Path: p[1:]}, true },
 	})
 	id, first, last := fsm.DirIDOf(&mount, "d"), now.UnixNano(), int64(0)
 	for range 4 {

@@ -58,7 +58,6 @@ func TestEncodeFollowsACompactionThatOvertakesIt(t *testing.T) {
 		cluster.Workers = append(cluster.Workers, upkeep.Worker{ID: "w" + strconv.Itoa(i), Domain: strconv.Itoa(i), Up: true})
 	}
 	s.keeper.Cluster = func() upkeep.Cluster { return cluster }
-	s.keeper.UseErasure = func(context.Context, bool) error { return nil }
 	s.keeper.Apply = func(ctx context.Context, op *api.TreeOp) (*api.TreeResult, error) {
 		if !overtaken {
 			overtaken = true

@@ -17,10 +17,8 @@ import (
 	"millrace/api"
 	"millrace/cachemaster/fsm"
 	"millrace/cachemaster/internal/await"
-	"millrace/cachemaster/internal/builds"
 	"millrace/cachemaster/internal/consensus"
 	"millrace/cachemaster/internal/damage"
-	"millrace/cachemaster/internal/features"
 	"millrace/cachemaster/internal/members"
 	"millrace/cachemaster/internal/replica"
 	"millrace/internal/errs"
@@ -35,8 +33,6 @@ type Deps struct {
 	Peers         *Peers
 	Members       *members.Table
 	Announcements *members.Announcements
-	Builds        *builds.Last
-	Features      *features.Gate
 	Journal       *damage.Journal
 	// OwnErrors returns the under-store errors of this master.
 	OwnErrors func() []*api.UFSTrouble
@@ -66,8 +62,6 @@ type Service struct {
 	entered atomic.Bool
 	// told is the leader's last answer to an announcement.
 	told atomic.Pointer[api.AnnounceReply]
-	// toldVersions are the masters' versions from that answer, by ID.
-	toldVersions atomic.Pointer[map[string]string]
 }
 
 // New returns the service. Open, Enter and Run follow in this order.
@@ -180,7 +174,7 @@ func (s *Service) AddMaster(ctx context.Context, r *api.AddMasterRequest) (*api.
 		return nil, errs.E(errs.Unavailable, "add master", id, errors.New("it is about to begin"))
 	}
 	if !member {
-		if err := s.Features.Admit(ctx, a); err != nil {
+		if err := s.Node.AddNonvoter(id, a.GetRaft()); err != nil {
 			return nil, err
 		}
 	}

@@ -7,10 +7,11 @@ import (
 	"strings"
 	"time"
 
+	"golang.org/x/time/rate"
+
 	"millrace/api"
 	"millrace/cachemaster/fsm"
 	"millrace/cachemaster/internal/await"
-	"millrace/cachemaster/internal/builds"
 	"millrace/cachemaster/internal/convert"
 	"millrace/internal/errs"
 )
@@ -28,6 +29,7 @@ const (
 // the masters that it knows of may be those of another cluster on the same host.
 func (s *Service) Run(ctx context.Context) {
 	told, pause, handed := false, time.Duration(0), time.Time{}
+	refused := rate.Sometimes{Interval: time.Minute}
 	for await.Sleep(ctx, s.Clock, pause) == nil {
 		pause = announceInterval
 		if s.Raft.Leading() || s.Node.Alone() {
@@ -39,11 +41,11 @@ func (s *Service) Run(ctx context.Context) {
 		reply, err := s.announceOnce(ctx)
 		if err == nil {
 			s.setApart(!reply.GetMember())
-			s.hearVersions(reply)
-			s.Builds.SetMasters(reply.GetBuilds())
 			s.told.Store(reply)
 		}
 		switch {
+		case errors.Is(err, errs.Incompatible):
+			refused.Do(func() { s.Log.ErrorContext(ctx, "this master cannot take part in the group", "error", err) })
 		case err != nil:
 			s.Log.DebugContext(ctx, "announcing this master", "error", err)
 			pause = bootstrapPause // a new leader should hear of it soon
@@ -120,11 +122,6 @@ func (s *Service) Announce(ctx context.Context, r *api.AnnounceRequest) (*api.An
 	if err != nil {
 		return nil, err
 	}
-	if member && s.Builds.PutMaster(r.GetId(), r.GetBuild()) {
-		if err := builds.MayReplicate(s.Raft.State(), r.GetBuild()); err != nil {
-			s.Log.WarnContext(ctx, "a master came back with an older build, and stops until it is upgraded", "master", r.GetId(), "error", err)
-		}
-	}
 	s.Announcements.Put(r)
 	switch {
 	case !member && r.GetEmpty():
@@ -140,9 +137,8 @@ func (s *Service) Announce(ctx context.Context, r *api.AnnounceRequest) (*api.An
 	if err := s.readdress(ctx, r); err != nil {
 		return nil, err
 	}
-	s.Builds.PutMaster(s.Node.ID(), s.build())
 	return &api.AnnounceReply{
-		Member: true, Versions: s.Versions(), Builds: s.Builds.Masters(), UfsTroubles: s.OwnErrors(), Security: s.mastersSecurity(),
+		Member: true, Versions: s.Versions(), UfsTroubles: s.OwnErrors(), Security: s.mastersSecurity(),
 		Native: s.OwnHealth(), OldImage: s.OwnEvidence(), DamagedMasters: s.DamagedMasters(), MasterDisks: s.MasterDisks(),
 	}, nil
 }
@@ -207,5 +203,5 @@ func checkAnnouncement(r *api.AnnounceRequest) error {
 	case max(len(r.GetDamage()), len(r.GetDiskFault())) > maxText:
 		return errs.E(errs.Invalid, "announce master", r.GetId(), errors.New("the description of its damage or its disk is too long"))
 	}
-	return builds.Check("announce master", r.GetId(), r.GetBuild())
+	return convert.CheckBuild("announce master", r.GetId(), r.GetBuild())
 }

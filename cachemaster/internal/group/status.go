@@ -7,7 +7,6 @@ import (
 	"millrace/api"
 	"millrace/cachemaster/fsm"
 	"millrace/cachemaster/internal/convert"
-	"millrace/internal/feature"
 	"millrace/internal/security"
 )
 
@@ -19,7 +18,7 @@ func (s *Service) ownSecurity() *api.MemberSecurity {
 	return &api.MemberSecurity{Mode: t.Mode(), ExpiresMs: convert.Millis(t.Expiry()), Plain: t.Plain()}
 }
 
-// securityOf names what a member has told. An older one tells nothing, and has none.
+// securityOf names what a member has told.
 func securityOf(member string, told *api.MemberSecurity) *api.MemberSecurity {
 	return &api.MemberSecurity{Member: member, Mode: cmp.Or(told.GetMode(), security.Off), ExpiresMs: told.GetExpiresMs(), Plain: told.GetPlain()}
 }
@@ -54,11 +53,10 @@ func (s *Service) SecurityStatus() []*api.MemberSecurity {
 }
 
 // Versions returns those of the masters' programs, by ID, as far as they are
-// known: "" for one that does not say, as older builds. The leader hears of all,
-// and tells the others.
+// known. The leader hears of all, and tells the others.
 func (s *Service) Versions() map[string]string {
-	if told := s.toldVersions.Load(); told != nil && !s.Raft.Leading() {
-		return *told
+	if told := s.told.Load().GetVersions(); len(told) > 0 && !s.Raft.Leading() {
+		return told
 	}
 	all := map[string]string{s.Node.ID(): s.Version}
 	if s.Raft.Leading() {
@@ -68,15 +66,6 @@ func (s *Service) Versions() map[string]string {
 		}
 	}
 	return all
-}
-
-// hearVersions keeps what the leader says. An older one says nothing.
-func (s *Service) hearVersions(r *api.AnnounceReply) {
-	all := r.GetVersions()
-	if len(all) == 0 {
-		all = map[string]string{s.Node.ID(): s.Version, s.Node.LeaderID(): ""}
-	}
-	s.toldVersions.Store(&all)
 }
 
 // Masters describes the voters, in the order of their IDs.
@@ -107,7 +96,7 @@ func (s *Service) Masters(st *fsm.State, leader string) []*api.MasterInfo {
 
 // build is what this master announces of itself.
 func (s *Service) build() *api.Build {
-	return &api.Build{Version: s.Version, Features: feature.Names()}
+	return &api.Build{Version: s.Version}
 }
 
 // LeaderErrors returns the under-store errors of the leader, if that is another master.

@@ -14,8 +14,7 @@ func TestLocationsOf(t *testing.T) {
 		return &api.LeaderReply{ClusterId: cluster, Generation: generation, OwnId: id, OwnRaft: address}
 	}
 	got := locationsOf([]*api.LeaderReply{
-		nil,                     // it has not answered
-		says("ours", 1, "", ""), // an older release
+		nil, // it has not answered
 		says("", 1, "empty", "e:1"),
 		says("ours", 0, "replaced", "r:1"),
 		says("ours", 1, "m1", "a:1"), says("ours", 1, "m1", "a:1"), // by its name and by its IP address

@@ -28,7 +28,6 @@ import (
 	"millrace/api"
 	"millrace/cachemaster/fsm"
 	"millrace/internal/errs"
-	"millrace/internal/feature"
 	"millrace/internal/wait"
 )
 
@@ -49,14 +48,11 @@ type Raft interface {
 	State() *fsm.State
 	Leading() bool
 	ConfirmLead(context.Context) error
-	BeginEpoch(context.Context) error
 }
 
 // Deps is what a guard is given.
 type Deps struct {
 	Raft Raft
-	// UseIfKnown is features.Gate.UseIfKnown.
-	UseIfKnown func(ctx context.Context, name string) error
 	// Generation is consensus.Node.Generation.
 	Generation func() uint64
 	Now        func() time.Time
@@ -73,8 +69,6 @@ type Guard struct {
 	// graceEnd is fixed by its first call.
 	graceEnd func() time.Time
 	logged   rate.Sometimes
-	// beginning is held while the first epoch is begun.
-	beginning sync.Mutex
 
 	mu    sync.Mutex
 	ahead map[string]witness // by worker ID
@@ -97,21 +91,6 @@ func New(d Deps) *Guard {
 		logged: rate.Sometimes{Interval: time.Minute}, ahead: make(map[string]witness), agreed: make(map[string]bool),
 	}
 }
-
-// UseEpochs begins the cluster's first epoch, if all members know the feature. Else the marks have only
-// indexes, which old masters can catch up with.
-func (g *Guard) UseEpochs(ctx context.Context) error {
-	if g.hasEpochs() || !g.beginning.TryLock() {
-		return nil
-	}
-	defer g.beginning.Unlock()
-	if g.hasEpochs() || g.UseIfKnown(ctx, feature.Epochs) != nil {
-		return nil // the cluster works without them
-	}
-	return g.Raft.BeginEpoch(ctx)
-}
-
-func (g *Guard) hasEpochs() bool { return len(g.Raft.State().History.Epochs) > 0 }
 
 // contains takes the mark of another cluster for none: that worker is refused for its cluster's ID. Likewise
 // one from before a restore, which a release without epochs may have made.
@@ -211,7 +190,7 @@ func (g *Guard) Veto(ctx context.Context) error {
 		if evidence := g.Evidence(); evidence != "" {
 			return oldImage(errs.Unavailable, evidence)
 		}
-		if g.vouched.Load() || !g.hasEpochs() || time.Now().After(g.graceEnd()) {
+		if g.vouched.Load() || len(g.Raft.State().Workers) == 0 || time.Now().After(g.graceEnd()) {
 			return nil
 		}
 		if err := wait.For(ctx, poll); err != nil {

@@ -13,7 +13,6 @@ import (
 	"millrace/api"
 	"millrace/cachemaster/fsm"
 	"millrace/internal/errs"
-	"millrace/internal/feature"
 	"millrace/internal/wait"
 )
 
@@ -38,14 +37,9 @@ type answer struct {
 	err   error
 }
 
-// Lead compares the masters regularly, until ctx ends. It also activates feature.Checksums for trees,
-// where a wrong record would give wrong bytes, and feature.WAL. Other clusters can still be downgraded.
+// Lead compares the masters regularly, until ctx ends.
 func (s *Service) Lead(ctx context.Context) {
 	for wait.For(ctx, compareInterval) == nil {
-		if s.Raft.State().Uses(feature.Native) && s.Node.CheckSpace() == nil {
-			_ = s.UseIfKnown(ctx, feature.Checksums) // digests do until all masters know it
-			_ = s.UseIfKnown(ctx, feature.WAL)       // appends are slower until then
-		}
 		if s.Node.Alone() {
 			continue
 		}

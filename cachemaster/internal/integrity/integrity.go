@@ -39,9 +39,7 @@ type Deps struct {
 	Raft *replica.Replica
 	Node *consensus.Node
 	// Dial returns the connection to another master.
-	Dial func(address string) (*grpc.ClientConn, error)
-	// UseIfKnown is features.Gate.UseIfKnown.
-	UseIfKnown       func(ctx context.Context, feature string) error
+	Dial             func(address string) (*grpc.ClientConn, error)
 	DataDir, Version string
 	Log              *slog.Logger
 }

@@ -125,7 +125,7 @@ func (s *Service) AwaitHolders(ctx context.Context, writer string, paths, trees 
 // Rebound follows a change of the mount table at p. It waits for all connected subscribers, since
 // holders are known only in writable under-stores. The directories above p may come or go with it.
 func (s *Service) Rebound(ctx context.Context, p string) {
-	s.PostIfUsed(ctx, p)
+	s.PostTree(ctx, p)
 	s.tell(ctx, s.subscribers.matching(func(*subscriber) bool { return true }), slices.Collect(changes.Upward(p)), []string{p}, true)
 }
 

@@ -18,21 +18,12 @@ import (
 	"millrace/cachemaster/internal/replica"
 	"millrace/cachemaster/namespace"
 	"millrace/internal/fairshare"
-	"millrace/internal/feature"
 	"millrace/internal/nspath"
 )
-
-// Features is what the service needs of features.Gate.
-type Features interface {
-	Check(ctx context.Context, names ...string) error
-	Use(ctx context.Context, names ...string) error
-	UseIfKnown(ctx context.Context, name string) error
-}
 
 // Deps is what the service is given.
 type Deps struct {
 	Raft      *replica.Replica
-	Features  Features
 	Namespace *namespace.Namespace
 	// Dial returns the connection to another master.
 	Dial func(address string) (*grpc.ClientConn, error)
@@ -89,9 +80,6 @@ func (s *Service) Written(paths, trees []string) { s.pending.add(paths, trees) }
 // Post enters into the log of invalidations that single paths and whole trees may have
 // changed, and returns the index at which this master, which leads, has applied that.
 func (s *Service) Post(ctx context.Context, paths, trees []string) (index uint64, err error) {
-	if err := s.Features.Use(ctx, feature.Notices); err != nil {
-		return 0, err
-	}
 	post := &fsm.PostNotice{Paths: statePaths(paths), Trees: statePaths(trees)}
 	if !post.Fits() {
 		post = &fsm.PostNotice{Trees: []fsm.Path{fsm.Path(commonTree(slices.Concat(paths, trees)))}}
@@ -100,12 +88,8 @@ func (s *Service) Post(ctx context.Context, paths, trees []string) (index uint64
 	return result.Index, err
 }
 
-// PostIfUsed posts a tree for a command that does without invalidations, too. It is never
-// their first use, which would keep older builds from coming back, and never fails.
-func (s *Service) PostIfUsed(ctx context.Context, tree string) {
-	if !s.Raft.State().Uses(feature.Notices) {
-		return
-	}
+// PostTree posts a tree for a command that has succeeded also if that fails.
+func (s *Service) PostTree(ctx context.Context, tree string) {
 	if _, err := s.Post(ctx, nil, []string{tree}); err != nil {
 		s.Log.WarnContext(ctx, "the invalidation was not posted; millrace sync posts one", "path", tree, "error", err)
 	}

@@ -4,8 +4,6 @@ import (
 	"context"
 	"sync/atomic"
 	"time"
-
-	"millrace/internal/feature"
 )
 
 // confirmTimeout bounds how long a listing waits for mounts and gateways. One that takes longer
@@ -33,8 +31,7 @@ func (s *Service) ConfirmListed(ctx context.Context) {
 	}
 	posting, cancel := context.WithTimeout(ctx, postTimeout)
 	defer cancel()
-	// Without the log, the ttl ends what others have cached.
-	if s.Features.UseIfKnown(posting, feature.Notices) == nil && s.postPending(posting) == nil {
+	if s.postPending(posting) == nil {
 		soon, cancel := context.WithTimeout(ctx, confirmTimeout)
 		defer cancel()
 		s.awaitAll(soon, s.Raft.State().Notices.Last())

@@ -11,7 +11,6 @@ import (
 	"millrace/cachemaster/internal/convert"
 	"millrace/cachemaster/namespace"
 	"millrace/internal/errs"
-	"millrace/internal/feature"
 )
 
 // MaxSyncs is the limit of syncs under way that the users share, and apart from them of those of
@@ -45,9 +44,6 @@ func (s *Service) Sync(ctx context.Context, r *api.SyncRequest) (*api.SyncReply,
 // syncNow compares p and posts the whole tree, whatever differs: mounts may have cached what no
 // sync ever saw.
 func (s *Service) syncNow(ctx context.Context, p string) (c *namespace.Comparison, index uint64, err error) {
-	if err := s.Features.Check(ctx, feature.Notices); err != nil {
-		return nil, 0, err
-	}
 	user := string(authz.OwnerOf(ctx))
 	if err := s.Syncs.Acquire(ctx, user); err != nil {
 		return nil, 0, err
@@ -57,7 +53,7 @@ func (s *Service) syncNow(ctx context.Context, p string) (c *namespace.Compariso
 		return nil, 0, err
 	}
 	if c.Missing && c.Removed.Count == 0 {
-		s.PostIfUsed(ctx, p)
+		s.PostTree(ctx, p)
 		return nil, 0, errs.E(errs.NotFound, "", "", errors.New("there is no such file or directory, and no file was known there")).
 			WithHint("if it was removed, sync the directory above it")
 	}

@@ -8,7 +8,6 @@ import (
 
 	"millrace/cachemaster/fsm"
 	"millrace/cachemaster/internal/await"
-	"millrace/internal/feature"
 	"millrace/internal/wait"
 )
 
@@ -111,16 +110,12 @@ func (s *Service) postWrites(ctx context.Context) {
 	}
 }
 
-// postPending returns nil when all that was pending at the call is in the log. Until the log is in
-// use it leaves everything pending.
+// postPending returns nil when all that was pending at the call is in the log.
 func (s *Service) postPending(ctx context.Context) error {
 	if err := s.posting.Acquire(ctx, 1); err != nil {
 		return err
 	}
 	defer s.posting.Release(1)
-	if !s.Raft.State().Uses(feature.Notices) {
-		return nil
-	}
 	paths, trees := s.pending.take()
 	if len(paths)+len(trees) == 0 {
 		return nil

@@ -44,9 +44,8 @@ func TestHitBytes(t *testing.T) {
 		counters *api.Counters
 		want     int64
 	}{
-		"cold, with read-ahead": {&api.Counters{BytesServed: 400, UfsBytesRead: 800, UfsBytesForReads: new(int64(800)), PageHits: 3, PageMisses: 1}, 0},
-		"warm beside a load":    {&api.Counters{BytesServed: 400, UfsBytesRead: 9000, UfsBytesForReads: new(int64)}, 400},
-		"an older worker":       {&api.Counters{BytesServed: 400, UfsBytesRead: 100, PageHits: 4}, 300},
+		"cold, with read-ahead": {&api.Counters{BytesServed: 400, UfsBytesRead: 800, UfsBytesForReads: 800, PageHits: 3, PageMisses: 1}, 0},
+		"warm beside a load":    {&api.Counters{BytesServed: 400, UfsBytesRead: 9000}, 400},
 	} {
 		m := NewTable(testConfig(), func() time.Time { return time.Unix(1_000_000, 0) }, func() *fsm.State { return &fsm.State{} }, nil)
 		m.hear(&api.HeartbeatRequest{WorkerId: "w", StartEpoch: 1})

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"millrace/api"
-	"millrace/cachemaster/internal/builds"
 	"millrace/cachemaster/internal/convert"
 	"millrace/internal/errs"
 )
@@ -21,7 +20,7 @@ type Client struct {
 	Heard    time.Time
 	Host     string // from which it came
 	Counters *api.Counters
-	Build    *api.Build   // nil: an older one
+	Build    *api.Build
 	Gateway  *api.Gateway // nil: it is none
 
 	ID      string
@@ -75,7 +74,7 @@ func (m *Table) ReportClient(host string, r *api.ReportClientRequest) error {
 	if id := r.GetClientId(); id == "" || len(id) > convert.MaxIDLength {
 		return errs.E(errs.Invalid, "report client", "", fmt.Errorf("client ID of %d bytes, want 1 to %d", len(id), convert.MaxIDLength))
 	}
-	if err := builds.Check("report client", r.GetClientId(), r.GetBuild()); err != nil {
+	if err := convert.CheckBuild("report client", r.GetClientId(), r.GetBuild()); err != nil {
 		return err
 	}
 	if err := checkGateway(r.GetClientId(), r.GetGateway()); err != nil {

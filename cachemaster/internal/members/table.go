@@ -12,7 +12,6 @@ import (
 	"millrace/cachemaster/blockmap"
 	"millrace/cachemaster/fsm"
 	"millrace/cachemaster/internal/await"
-	"millrace/cachemaster/internal/builds"
 	"millrace/cachemaster/internal/convert"
 )
 
@@ -68,7 +67,7 @@ type member struct {
 	placementEpoch uint64
 	hottest        []heatOf
 	ufsErrors      []*api.UFSTrouble
-	build          *api.Build // nil: an older one, or none was heard of
+	build          *api.Build // nil: none was heard of
 	security       *api.MemberSecurity
 	state          string // as watchers were told
 	rival          rival
@@ -129,7 +128,7 @@ func (m *Table) Heartbeat(r *api.HeartbeatRequest) (*api.HeartbeatReply, error) 
 	if !ok {
 		return reply, nil
 	}
-	if err := m.checkBuild(st, r); err != nil {
+	if err := m.noteBuild(r); err != nil {
 		return nil, err
 	}
 	m.hear(r)
@@ -147,17 +146,16 @@ func (m *Table) Heartbeat(r *api.HeartbeatRequest) (*api.HeartbeatReply, error) 
 	return reply, nil
 }
 
-// checkBuild records a worker's build, and refuses the heartbeat of one that may not serve,
-// which then counts as silent.
-func (m *Table) checkBuild(st *fsm.State, r *api.HeartbeatRequest) error {
-	if err := builds.Check("heartbeat", r.GetWorkerId(), r.GetBuild()); err != nil {
+// noteBuild records a worker's build and its security mode.
+func (m *Table) noteBuild(r *api.HeartbeatRequest) error {
+	if err := convert.CheckBuild("heartbeat", r.GetWorkerId(), r.GetBuild()); err != nil {
 		return err
 	}
 	m.mu.Lock()
 	w := m.of(r.GetWorkerId())
 	w.build, w.security = r.GetBuild(), r.GetSecurity()
 	m.mu.Unlock()
-	return builds.MayServe(st, r.GetWorkerId(), r.GetBuild())
+	return nil
 }
 
 // isCurrent reports whether the registry has the current inputs of placement: the

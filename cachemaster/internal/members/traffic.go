@@ -29,7 +29,7 @@ type traffic struct {
 
 func trafficOf(c *api.Counters) *traffic {
 	t := &traffic{sums: [sumCount]int64{
-		sumServed: c.GetBytesServed(), sumFetched: c.GetUfsBytesRead(), sumMissed: c.FetchedForReads(),
+		sumServed: c.GetBytesServed(), sumFetched: c.GetUfsBytesRead(), sumMissed: c.GetUfsBytesForReads(),
 		sumRemote: c.GetRemoteBytes(), sumRemoteMissed: c.GetUfsBytesForRemote(),
 		sumWritten: c.GetBytesWritten(), sumEvicted: c.GetEvictedBytes(), sumCommits: c.GetCommits(),
 		sumReadErrors: c.GetReadErrors(), sumCommitErrors: c.GetCommitErrors(), sumChecksumErrors: c.GetChecksumErrors(),
@@ -63,7 +63,7 @@ func (t *traffic) proto(startMs int64) *api.ActivityStep {
 	s := &t.sums
 	return &api.ActivityStep{
 		StartMs: startMs, BytesServed: s[sumServed], BytesHit: max(s[sumServed]-s[sumMissed], 0),
-		UfsBytesRead: s[sumFetched], UfsBytesForReads: new(s[sumMissed]), RemoteBytes: s[sumRemote], UfsBytesForRemote: s[sumRemoteMissed],
+		UfsBytesRead: s[sumFetched], UfsBytesForReads: s[sumMissed], RemoteBytes: s[sumRemote], UfsBytesForRemote: s[sumRemoteMissed],
 		BytesWritten: s[sumWritten], EvictedBytes: s[sumEvicted], Commits: s[sumCommits],
 		ReadErrors: s[sumReadErrors], CommitErrors: s[sumCommitErrors], ChecksumErrors: s[sumChecksumErrors],
 		ReadLatency: percentilesOf(&t.reads), UfsLatency: percentilesOf(&t.ufsReads),

@@ -20,5 +20,5 @@ func NewCalls() Calls {
 
 // Count is an rpcconn.ServerConfig.Count.
 func (c Calls) Count(method string, by rpcconn.Transport) {
-	c.total.WithLabelValues(strings.TrimPrefix(method, "/millrace.v1."), string(by)).Inc()
+	c.total.WithLabelValues(strings.TrimPrefix(method, "/millrace.v2."), string(by)).Inc()
 }

@@ -55,8 +55,6 @@ func (c *UFSCounters) Counters() *api.Counters {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return &api.Counters{
-		UfsBytesForReads: new(int64), // a master serves no reads
-
 		UfsBytesRead: c.fileBytes.Load(), UfsListBytes: c.listBytes.Load(), UfsRequests: maps.Clone(c.requests),
 	}
 }

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"cmp"
 	"context"
-	"errors"
 	"slices"
 	"sync"
 	"time"
@@ -124,7 +123,7 @@ func (s *Service) Check(ctx context.Context, r *api.CheckUFSRequest) (*api.Check
 				return c.CheckMounts(ctx, &api.CheckMountsRequest{Mounts: samples})
 			})
 			failures := said.GetTroubles()
-			if err != nil && !errors.Is(err, errs.Unsupported) { // that is an older one
+			if err != nil {
 				for _, sample := range samples {
 					failures = append(failures, &api.UFSTrouble{
 						MountId: sample.GetMountId(), Kind: uint32(errs.KindOf(err)), SinceMs: s.Clock.Now().UnixMilli(),

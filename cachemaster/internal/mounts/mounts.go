@@ -38,23 +38,14 @@ type Raft interface {
 	Confirm(context.Context) error
 }
 
-// Features is what the service needs of features.Gate.
-type Features interface {
-	Check(ctx context.Context, names ...string) error
-	Use(ctx context.Context, names ...string) error
-}
-
 // Deps is what the service is given.
 type Deps struct {
-	Raft     Raft
-	Store    *fsm.Store // for earlier mounts and answers
-	Features Features
-	// FeatureOf returns the feature that an option came with, or "".
-	FeatureOf func(key string) string
-	Stores    *namespace.Stores
-	Watch     *ufs.Watch
-	Members   *members.Table
-	Workers   *members.Pool
+	Raft    Raft
+	Store   *fsm.Store // for earlier mounts and answers
+	Stores  *namespace.Stores
+	Watch   *ufs.Watch
+	Members *members.Table
+	Workers *members.Pool
 	// Invalidate returns when mounts and gateways have dropped what they know of a tree.
 	Invalidate func(ctx context.Context, tree string)
 	// Flush returns when an under-store with write-back has all that was committed, or says why not.
@@ -105,10 +96,6 @@ func (s *Service) AddUFS(ctx context.Context, r *api.AddUFSRequest) (*api.AddUFS
 		s.invalidateIfRepeated(ctx, command, p)
 		return &api.AddUFSReply{Mount: convert.Mount(m)}, nil
 	}
-	features := s.featuresOf(c)
-	if err := s.Features.Check(ctx, features...); err != nil {
-		return nil, errs.Wrap(err, "add under-store", p)
-	}
 	store, err := s.probe(ctx, c)
 	if err != nil {
 		return nil, err
@@ -125,10 +112,7 @@ func (s *Service) AddUFS(ctx context.Context, r *api.AddUFSRequest) (*api.AddUFS
 	} else {
 		c.ID, c.Back = s.earlierMount(ctx, c), s.treeOver(c.Options)
 	}
-	var result fsm.Result
-	if err = s.Features.Use(ctx, features...); err == nil {
-		result, err = s.Raft.Apply(ctx, command)
-	}
+	result, err := s.Raft.Apply(ctx, command)
 	if err != nil {
 		return nil, errors.Join(err, store.Close())
 	}

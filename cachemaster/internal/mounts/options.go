@@ -13,7 +13,6 @@ import (
 	"millrace/cachemaster/fsm"
 	"millrace/cachemaster/namespace"
 	"millrace/internal/errs"
-	"millrace/internal/feature"
 	"millrace/internal/size"
 	"millrace/ufs"
 )
@@ -92,27 +91,6 @@ func parseTTL(value string) (millis int64, err error) {
 		return 0, errors.New("want a time from 1ms to 24 days")
 	}
 	return d.Std().Milliseconds(), nil
-}
-
-// featuresOf returns those that the kind and the options of an under-store came with.
-func (s *Service) featuresOf(c *fsm.AddUFS) []string {
-	var names []string
-	if hasCopies(c) {
-		names = append(names, feature.Native)
-	}
-	if writesBack(c.Options) {
-		names = append(names, feature.WriteBack)
-	}
-	for key := range c.Options {
-		if name := s.FeatureOf(key); name != "" && !slices.Contains(names, name) {
-			names = append(names, name)
-		}
-	}
-	if ufs.Writable(c.Options) {
-		names = append(names, feature.Notices)
-	}
-	slices.Sort(names)
-	return slices.Compact(names)
 }
 
 // ParseSyncInterval reads the value of ufs.OptionSyncInterval.

@@ -6,7 +6,6 @@ import (
 	"millrace/api"
 	"millrace/cachemaster/fsm"
 	"millrace/cachemaster/internal/members"
-	"millrace/internal/feature"
 )
 
 // maxEarlier bounds the earlier mounts of one under-store that workers are asked
@@ -18,8 +17,7 @@ const maxEarlier = 16
 // mount that gets it finds its cache, since the names of cached pages are made with
 // it. Of several it is the one with the most. 0 says that the mount needs a new ID.
 //
-// Nothing here is a reason to refuse the under-store: where the feature cannot be
-// used, it begins with an empty cache.
+// Nothing here is a reason to refuse the under-store: after a failure it begins with an empty cache.
 func (s *Service) earlierMount(ctx context.Context, c *fsm.AddUFS) uint64 {
 	ids, err := s.Store.Earlier(c.URI, c.BlockSize)
 	if err != nil {
@@ -52,13 +50,6 @@ func (s *Service) earlierMount(ctx context.Context, c *fsm.AddUFS) uint64 {
 		if _, bytes := sums[i].Get(); bytes > most {
 			found, most = id, bytes
 		}
-	}
-	if found == 0 {
-		return 0
-	}
-	if err := s.Features.Use(ctx, feature.RebindUFS); err != nil {
-		s.Log.WarnContext(ctx, "an under-store that was bound before begins with an empty cache", "path", string(c.Path), "error", err)
-		return 0
 	}
 	return found
 }

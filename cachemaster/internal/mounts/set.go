@@ -13,7 +13,6 @@ import (
 	"millrace/cachemaster/internal/convert"
 	"millrace/cachemaster/namespace"
 	"millrace/internal/errs"
-	"millrace/internal/feature"
 	"millrace/internal/size"
 	"millrace/ufs"
 )
@@ -67,10 +66,6 @@ func (s *Service) setUFS(ctx context.Context, p string, changes map[string]strin
 		if maps.Equal(next.Options, old.Options) {
 			return &old, nil, nil
 		}
-		features := append(s.featuresOf(next), feature.SetUFS)
-		if err := s.Features.Check(ctx, features...); err != nil {
-			return nil, nil, errs.Wrap(err, opSetUFS, p)
-		}
 		store, err := s.tryOptions(ctx, old, next)
 		if err != nil {
 			return nil, nil, err
@@ -82,9 +77,6 @@ func (s *Service) setUFS(ctx context.Context, p string, changes map[string]strin
 		}
 		var result fsm.Result
 		if err = s.leaveWriteBack(ctx, store, old, next); err == nil {
-			err = s.Features.Use(ctx, features...)
-		}
-		if err == nil {
 			result, err = s.Raft.Apply(ctx, fsm.Command{Key: key, SetUFS: &fsm.SetUFS{
 				Path: old.Path, Was: old.Changed, Options: next.Options, Freshness: next.Freshness, TTLMillis: next.TTLMillis,
 				Back: s.treeOver(next.Options), Indexed: next.Indexed,

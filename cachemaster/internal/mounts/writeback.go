@@ -10,7 +10,6 @@ import (
 	"millrace/cachemaster/internal/attrindex"
 	"millrace/cachemaster/namespace"
 	"millrace/internal/errs"
-	"millrace/internal/feature"
 	"millrace/internal/rpcerr"
 	"millrace/internal/ufskind"
 	"millrace/ufs"
@@ -65,7 +64,7 @@ func (s *Service) findIndex(ctx context.Context, store ufs.Store, c *fsm.AddUFS)
 	case found.Type == 0:
 		return false, nil
 	}
-	return true, errs.Wrap(s.Features.Use(ctx, feature.Rounds), "use the attribute index of", c.URI)
+	return true, nil
 }
 
 func warnOfLeaving(old fsm.Mount, next *fsm.AddUFS) []string {

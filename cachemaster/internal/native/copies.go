@@ -7,7 +7,6 @@ import (
 	"millrace/cachemaster/fsm"
 	"millrace/cachemaster/internal/members"
 	"millrace/cachemaster/upkeep"
-	"millrace/internal/feature"
 	"millrace/ufs"
 )
 
@@ -16,12 +15,6 @@ import (
 func (s *Service) newKeeper() *upkeep.Keeper {
 	return upkeep.New(upkeep.Deps{
 		Trees: s.Store.Trees, Cluster: s.cluster, Bandwidth: s.RepairBandwidth, Log: s.Log,
-		UseErasure: func(ctx context.Context, asked bool) error {
-			if asked {
-				return s.UseFeature(ctx, feature.Erasure)
-			}
-			return s.UseIfKnown(ctx, feature.Erasure)
-		},
 		Apply: func(ctx context.Context, op *api.TreeOp) (*api.TreeResult, error) {
 			return s.apply(ctx, fsm.Mount{}, op)
 		},
@@ -34,13 +27,7 @@ func (s *Service) newKeeper() *upkeep.Keeper {
 
 func (s *Service) cluster() upkeep.Cluster {
 	st := s.Raft.State()
-	c := upkeep.Cluster{Index: st.Index}
-	if !st.Uses(feature.Native) {
-		return c
-	}
-	if st.Uses(feature.Inline) {
-		c.InlineQuorum = s.Majority()
-	}
+	c := upkeep.Cluster{Index: st.Index, InlineQuorum: s.Majority()}
 	for _, m := range st.Mounts {
 		if m.Tree() != nil {
 			copies, _ := ufs.ParseCopies(m.Options) // it was checked when it was set
@@ -68,7 +55,7 @@ func (s *Service) cluster() upkeep.Cluster {
 
 // NoteBackup has the replicas that exist now retained for backup_keep.
 func (s *Service) NoteBackup(ctx context.Context) error {
-	if !s.hasSessions() {
+	if !s.treesInUse() {
 		return nil
 	}
 	_, err := s.apply(ctx, fsm.Mount{}, &api.TreeOp{Change: &api.TreeOp_Backup{Backup: &api.TreeBackup{}}})

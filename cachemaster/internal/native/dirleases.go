@@ -15,7 +15,6 @@ import (
 	"millrace/cachemaster/tree"
 	"millrace/internal/access"
 	"millrace/internal/errs"
-	"millrace/internal/feature"
 	"millrace/internal/nspath"
 	"millrace/internal/session"
 	"millrace/ufs"
@@ -46,9 +45,7 @@ func (s *Server) RenewLeases(ctx context.Context, r *api.RenewLeasesRequest) (*a
 	case !s.leases.isCurrent(r.GetSession()): // see TakeOver
 		err = errs.Errorf(errs.Busy, "the session is about to expire")
 	case r.GetHolder() == 0:
-		if err = s.useLeases(ctx); err == nil {
-			reply.Holder, err = s.DirLeases.Join(name, s.Modes.For(ctx) != nil)
-		}
+		reply.Holder, err = s.DirLeases.Join(name, s.Modes.For(ctx) != nil)
 	default:
 		var lost bool
 		if reply.Recalled, lost = s.DirLeases.Renew(ctx, r.GetHolder()); !lost {
@@ -58,23 +55,13 @@ func (s *Server) RenewLeases(ctx context.Context, r *api.RenewLeasesRequest) (*a
 	return reply, err
 }
 
-// useLeases records the feature, unless that alone would keep an upgraded cluster from a downgrade.
-func (s *Service) useLeases(ctx context.Context) error {
-	if st := s.Raft.State(); !st.Uses(feature.Leases) && !st.Uses(feature.Checksums) && !s.Began(feature.Native) {
-		return errs.Errorf(errs.Unsupported, "leases come with the feature %s", feature.Checksums)
-	}
-	return s.UseIfKnown(ctx, feature.Leases)
-}
-
 // TakeOver is for a new leader, before it serves. Every holder has a session that outlasts its leases.
 func (s *Service) TakeOver() {
 	var clients []uint64
-	if s.Raft.State().Uses(feature.Leases) {
-		_ = s.Store.Trees(func(t *tree.Tx) error { // damage stops this master
-			clients = slices.DeleteFunc(t.Sessions(), func(id uint64) bool { return t.Session(id).GetWorker() != "" })
-			return nil
-		})
-	}
+	_ = s.Store.Trees(func(t *tree.Tx) error { // damage stops this master
+		clients = slices.DeleteFunc(t.Sessions(), func(id uint64) bool { return t.Session(id).GetWorker() != "" })
+		return nil
+	})
 	s.DirLeases.Reset(clients...)
 }
 

@@ -9,35 +9,10 @@ import (
 	"millrace/cachemaster/fsm"
 	"millrace/cachemaster/tree"
 	"millrace/internal/errs"
-	"millrace/internal/feature"
 )
 
 // expiryTicks is how often expired drafts are looked for. A new leader so leaves their writers time to touch them.
 const expiryTicks = 120
-
-// admitDrafts refuses their steps with errs.Unsupported while a member lacks the feature. A commit can do without
-// its reference.
-func (s *Service) admitDrafts(ctx context.Context, op *api.TreeOp) error {
-	c := op.GetCommit()
-	if op.GetDraftStep() == nil && c.GetRef() == nil {
-		return nil
-	}
-	err := s.UseIfKnown(ctx, feature.Savepoints)
-	if err == nil { // nobody can downgrade any more, so these cost nothing
-		_ = s.UseIfKnown(ctx, feature.Inline)    // workers sync all bytes until all members know it
-		_ = s.UseIfKnown(ctx, feature.Checksums) // digests do until all masters know it
-		_ = s.UseIfKnown(ctx, feature.WAL)       // appends are slower until then
-		return s.History.UseEpochs(ctx)
-	} else if op.GetDraftStep() != nil {
-		return err
-	}
-	// A master that lags behind must not drop the reference.
-	if err := s.Raft.Confirm(ctx); err != nil || s.Raft.State().Uses(feature.Savepoints) {
-		return err
-	}
-	c.Ref = nil
-	return nil
-}
 
 // StepDraft implements api.SegmentServiceServer.
 func (s *Server) StepDraft(ctx context.Context, r *api.StepDraftRequest) (*api.StepDraftReply, error) {

@@ -1,8 +1,6 @@
 package native
 
 import (
-	"context"
-	"errors"
 	"regexp"
 
 	"millrace/api"
@@ -10,7 +8,6 @@ import (
 	"millrace/cachemaster/namespace"
 	"millrace/cachemaster/tree"
 	"millrace/internal/errs"
-	"millrace/internal/feature"
 )
 
 // maxParts is S3's limit.
@@ -19,21 +16,18 @@ const maxParts = 10_000
 var etagForm = regexp.MustCompile(`^[0-9a-f]{32}(-[0-9]{1,5})?$`)
 
 // admitUpload checks what a commit says of a client's upload. It drops that under write-back, where the
-// bucket gives the lasting ETag, and while a master would not keep it.
-func (s *Service) admitUpload(ctx context.Context, m fsm.Mount, c *api.TreeCommit) (err error) {
+// bucket gives the lasting ETag.
+func admitUpload(m fsm.Mount, c *api.TreeCommit) error {
 	if c.GetUpload() == nil {
 		return nil
 	}
 	if c.Cut == nil || c.GetCut() != 0 || !etagForm.MatchString(c.GetUpload().GetEtag()) || !addUpTo(c.GetUpload().GetParts(), c.GetSize()) {
 		return errs.Errorf(errs.Invalid, "the ETag or the parts are not those of an upload of the whole file")
 	}
-	if m.Native != nil {
-		err = s.UseIfKnown(ctx, feature.UploadETags)
+	if m.Native == nil {
+		c.Upload = nil
 	}
-	if m.Native == nil || errors.Is(err, errs.Unsupported) {
-		c.Upload, err = nil, nil
-	}
-	return err
+	return nil
 }
 
 // addUpTo reports whether parts, which may be nil, can be those of a file of that size.

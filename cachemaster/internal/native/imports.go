@@ -13,7 +13,6 @@ import (
 	"millrace/cachemaster/internal/attrindex"
 	"millrace/cachemaster/namespace"
 	"millrace/internal/errs"
-	"millrace/internal/feature"
 	"millrace/ufs"
 )
 
@@ -30,9 +29,6 @@ func (s *Server) ImportAttributes(ctx context.Context, r *api.ImportAttributesRe
 		return nil, err
 	}
 	at, _ := s.Namespace.PlaceOf(p)
-	if at.Mount.Back != nil {
-		_ = s.UseIfKnown(ctx, feature.Rounds) // without it there is no index
-	}
 	x := s.Namespace.Index(at.Mount)
 	if x == nil || !ufs.Writable(at.Mount.Options) {
 		return nil, errs.Errorf(errs.Invalid, "it is in no bucket whose attribute index may be written").

@@ -9,7 +9,6 @@ import (
 	"millrace/cachemaster/tree"
 	"millrace/internal/access"
 	"millrace/internal/attr"
-	"millrace/internal/feature"
 	"millrace/internal/nspath"
 )
 
@@ -19,10 +18,10 @@ func (s *Service) LinkMarks(ctx context.Context, link namespace.Place, target st
 	switch {
 	case trust != attr.Unverified || err != nil:
 		return trust != attr.Trusted, false, err
-	case !s.Secure() && len(s.Raft.State().Access.Grantees) == 0: // every writer could make it, and a downgrade stays possible
+	case !s.Secure() && len(s.Raft.State().Access.Grantees) == 0: // every writer could make it
 		return false, false, nil
 	}
-	return true, true, s.UseFeature(ctx, feature.LinkOrigins)
+	return true, true, nil
 }
 
 // markLink replaces the origin of what is made at a path of the namespace by its marks. made may be nil.

@@ -15,7 +15,6 @@ import (
 	"millrace/cachemaster/tree"
 	"millrace/internal/access"
 	"millrace/internal/errs"
-	"millrace/internal/feature"
 	"millrace/internal/nspath"
 )
 
@@ -83,23 +82,11 @@ func (s *Server) SetLock(ctx context.Context, asked *api.TreeOp) (*api.LockReply
 	if err != nil || expired {
 		return &api.LockReply{Expired: expired}, err
 	}
-	if err := s.useLocks(ctx); err != nil {
-		return nil, err
-	}
 	result, err := s.apply(ctx, fsm.Mount{}, op)
 	if len(held.GetRanges()) > 0 {
 		s.waiters.of(held.TreeLock).Notify()
 	}
 	return &api.LockReply{Expired: result.GetExpired(), Conflict: result.GetConflict()}, err
-}
-
-func (s *Service) useLocks(ctx context.Context) error {
-	if s.Raft.State().Uses(feature.Locks) {
-		return nil
-	} else if err := s.Raft.Confirm(ctx); err != nil {
-		return err
-	}
-	return s.UseFeature(ctx, feature.Locks)
 }
 
 // TestLock implements api.LockServiceServer.
@@ -151,10 +138,7 @@ func (s *Server) ListLocks(ctx context.Context, r *api.ListLocksRequest) (*api.L
 		}
 		return nil
 	})
-	if err != nil {
-		return nil, err
-	}
-	return reply, s.CheckFeature(ctx, feature.Locks) // until then locks stay within mounts, and an empty list would mislead
+	return reply, err
 }
 
 // describeLock returns nil unless the file has a path within dir that the rights may read.
@@ -177,9 +161,6 @@ func (s *Server) describeLock(t *tree.Tx, l tree.Lock, dir string, rights access
 
 // MoveLocks has the locks by path follow a file or directory that a session, or 0, has renamed.
 func (s *Service) MoveLocks(ctx context.Context, from, to string, session uint64) error {
-	if !s.Raft.State().Uses(feature.Locks) {
-		return nil
-	}
 	var locked bool
 	err := s.Store.Trees(func(t *tree.Tx) error {
 		locked = len(t.LocksAt(from, 1)) > 0

@@ -38,7 +38,7 @@ func TestWriteBackModel(t *testing.T) {
 				m := newModel(t, seed)
 				for i := range 120 {
 					if m.step(); i == 40 {
-						m.noRounds = nil
+						m.noRounds.Store(false)
 					}
 				}
 				m.finish()
@@ -87,9 +87,8 @@ func newModel(t *testing.T, seed uint64) *model {
 		rig: newRig(t, seed, []string{"s3://bucket", "file:///dir"}[seed%2], nil), random: rand.New(rand.NewPCG(seed, 0)),
 		names: map[string]*node{"": {kind: syscall.S_IFDIR}}, changed: map[string]time.Time{}, kinds: map[string]int{}, repeated: map[string]bool{},
 	}
-	if m.witness = newWitness(m.rig); seed%5 == 0 { // the masters are upgraded halfway
-		m.noRounds = errs.Unsupported
-	}
+	m.witness = newWitness(m.rig)
+	m.noRounds.Store(seed%5 == 0) // the masters are upgraded halfway
 	m.actions = m.someActions()
 	for range m.random.IntN(12) {
 		if p := m.newPath(); m.names[p] == nil && m.chance(0.3) {

@@ -18,7 +18,6 @@ import (
 	"millrace/cachemaster/tree"
 	"millrace/internal/access"
 	"millrace/internal/errs"
-	"millrace/internal/feature"
 	"millrace/internal/nspath"
 	"millrace/ufs"
 )
@@ -45,9 +44,7 @@ func (s *Service) changeOver(ctx context.Context, o over) (*api.TreeResult, erro
 	if rename := o.op.GetRename(); rename != nil {
 		rename.MadeBelow = false
 	}
-	if s.UseIfKnown(ctx, feature.Rounds) == nil {
-		o.op.Writer = xxhash.Sum64String(cmp.Or(o.subscriber, o.principal, authz.CallerOf(ctx).Rights.Name)) | 1
-	}
+	o.op.Writer = xxhash.Sum64String(cmp.Or(o.subscriber, o.principal, authz.CallerOf(ctx).Rights.Name)) | 1
 	var asked []string
 	for _, at := range tree.Names(o.op) {
 		asked = append(asked, string(at.GetPath()))

@@ -15,7 +15,6 @@ import (
 	"millrace/cachemaster/writeback"
 	"millrace/internal/access"
 	"millrace/internal/errs"
-	"millrace/internal/feature"
 	"millrace/internal/nspath"
 	"millrace/internal/rpcerr"
 	"millrace/internal/size"
@@ -85,9 +84,6 @@ func aboutOthers(ctx context.Context, m fsm.Mount, reason string) string {
 // Flush implements api.PendingServiceServer. The under-stores take turns.
 func (s *Server) Flush(ctx context.Context, r *api.FlushRequest) (*api.FlushReply, error) {
 	places, err := s.places(ctx, string(r.GetPath()))
-	if len(places) > 0 {
-		_ = s.UseIfKnown(ctx, feature.Rounds) // with which an upgraded cluster writes its attribute index
-	}
 	if err == nil && r.GetResume() {
 		err = s.resume(ctx, places)
 	}
@@ -202,7 +198,6 @@ func (s *Service) flush(ctx context.Context, m fsm.Mount, p string, counts func(
 
 // FlushAll is flush for a whole under-store, and for a limited time.
 func (s *Service) FlushAll(ctx context.Context, m fsm.Mount) error {
-	_ = s.UseIfKnown(ctx, feature.Rounds) // as in Flush
 	soon, cancel := context.WithTimeout(ctx, flushTimeout)
 	defer cancel()
 	err := s.flush(soon, m, "", func(*api.PendingKey) bool { return true })

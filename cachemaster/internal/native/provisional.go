@@ -11,7 +11,6 @@ import (
 	"millrace/cachemaster/tree"
 	"millrace/internal/access"
 	"millrace/internal/errs"
-	"millrace/internal/feature"
 	"millrace/internal/session"
 	"millrace/ufs"
 )
@@ -23,7 +22,7 @@ const abandonTicks = 3 * leaseTicks
 // admitProvisional refuses a provisional file with errs.Unsupported where its writer has to go by path. That
 // is so behind a link that leads out of its grants, since a commit by inode is authorized by the real path.
 func (s *Service) admitProvisional(ctx context.Context, at namespace.Place) error {
-	err := s.Store.Trees(func(t *tree.Tx) error {
+	return s.Store.Trees(func(t *tree.Tx) error {
 		above, name := ufs.Split(at.Path)
 		dir, _ := t.Resolve(at.Mount.ID, above, true) // the change itself reports a failure
 		if dir.IsDir() && !authz.CallerOf(ctx).Rights.May(access.Write, absolute(at.Mount, t.Path(dir.ID, name))) {
@@ -31,10 +30,6 @@ func (s *Service) admitProvisional(ctx context.Context, at namespace.Place) erro
 		}
 		return nil
 	})
-	if err != nil {
-		return err
-	}
-	return s.UseIfKnown(ctx, feature.Provisional)
 }
 
 // unheld has the provisional files that nobody has open, and for how many ticks that has been so.

@@ -31,7 +31,7 @@ func (s *Service) Run(ctx context.Context) {
 	defer s.use.setCensus(nil)
 	var past ticks
 	for failing := false; await.Sleep(ctx, s.Clock, session.RenewEvery) == nil; {
-		if !s.hasSessions() {
+		if !s.treesInUse() {
 			continue
 		}
 		s.DirLeases.Sweep()

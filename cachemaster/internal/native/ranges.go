@@ -9,16 +9,7 @@ import (
 	"millrace/cachemaster/tree"
 	"millrace/internal/access"
 	"millrace/internal/errs"
-	"millrace/internal/feature"
 )
-
-// admitAllocation refuses what needs that feature with errs.Unsupported, while a member lacks it.
-func (s *Service) admitAllocation(ctx context.Context, op *api.TreeOp) error {
-	if op.GetRange() == nil && !op.GetMake().GetUnnamed() {
-		return nil
-	}
-	return s.UseIfKnown(ctx, feature.Allocation)
-}
 
 // changeOfRange authorizes one.
 func (c *check) changeOfRange(op *api.TreeRange) error {

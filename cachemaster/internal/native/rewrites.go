@@ -11,24 +11,10 @@ import (
 	"millrace/cachemaster/tree"
 	"millrace/internal/access"
 	"millrace/internal/errs"
-	"millrace/internal/feature"
 )
 
 // keptPage bounds the versions of one answer.
 const keptPage = 64
-
-// admitTruncations refuses what needs that feature with errs.Unsupported, while a member lacks it. A
-// commit can do without its mark as unclosed.
-func (s *Service) admitTruncations(ctx context.Context, op *api.TreeOp) error {
-	c := op.GetCommit()
-	if op.GetWriterStep() != nil || c.GetTruncation() != nil || c.GetAside() {
-		return s.UseIfKnown(ctx, feature.Truncations)
-	}
-	if c.GetUnclosed() {
-		c.Unclosed = s.UseIfKnown(ctx, feature.Truncations) == nil
-	}
-	return nil
-}
 
 // recoverable returns a kept version if its writer has ended and the caller may write its path. A
 // local user must also own it, as any removed file.

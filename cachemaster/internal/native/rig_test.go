@@ -32,7 +32,6 @@ import (
 	"millrace/cachemaster/writeback"
 	"millrace/internal/access"
 	"millrace/internal/errs"
-	"millrace/internal/feature"
 	"millrace/internal/must"
 	"millrace/internal/security"
 	"millrace/internal/session"
@@ -58,8 +57,8 @@ type rig struct {
 	bucket *bucket
 	// subscriber is the mount that calls change and write.
 	subscriber string
-	// noRounds is set while a master lacks that feature.
-	noRounds error
+	// noRounds has changes logged as by release 3e567cdb, which names no writers.
+	noRounds atomic.Bool
 	// watch, if it is set, is called before a change of the trees, and its result after it.
 	watch func(*api.TreeOp) func(*api.TreeResult)
 
@@ -100,8 +99,7 @@ func newRig(t *testing.T, seed uint64, uri string, options map[string]string) *r
 	all := map[string]string{ufs.OptionWrite: ufs.WriteBack}
 	maps.Copy(all, options)
 	must.OK(t, r.command(
-		fsm.Command{UseFeature: &fsm.UsedFeature{Name: feature.Native}}, fsm.Command{UseFeature: &fsm.UsedFeature{Name: feature.WriteBack}},
-		fsm.Command{UseFeature: &fsm.UsedFeature{Name: feature.SetUFS}}, fsm.Command{AddUFS: &fsm.AddUFS{
+		fsm.Command{UseFeature: &fsm.UsedFeature{Name: "write-back"}}, fsm.Command{AddUFS: &fsm.AddUFS{
 			Path: "/", URI: uri, Options: all, BlockSize: 64 << 20, Freshness: fsm.FreshTTL, TTLMillis: 60_000, Back: &fsm.Native{Key: []byte("key")},
 		}}))
 	r.client = r.commit(&api.TreeOp{Change: &api.TreeOp_OpenSession{OpenSession: &api.TreeSession{Owner: caller().Who()}}}).GetId()
@@ -259,10 +257,10 @@ func (r *rig) elect(earlier *leader) {
 			Stored: func(string) {}, Invalidations: noHolders{}, History: &r.history, Clock: await.SystemClock{}, Log: log,
 			DirLeases: dirlease.New(await.SystemClock{}, log),
 			Namespace: namespace.New(namespace.DefaultConfig(), time.Now, r.store.State, stores), Stores: stores,
-			DirTime:    func(f *namespace.File) (time.Time, error) { return f.Info.MTime, nil },
-			UseIfKnown: func(context.Context, string) error { return r.noRounds },
-			Secure:     func() bool { return false },
-			Uncover:    func(context.Context, fsm.Mount) error { return r.setThrough(true) },
+			DirTime:  func(f *namespace.File) (time.Time, error) { return f.Info.MTime, nil },
+			Majority: func() int { return 1 },
+			Secure:   func() bool { return false },
+			Uncover:  func(context.Context, fsm.Mount) error { return r.setThrough(true) },
 		})
 		s.Namespace.UseOverlay(Overlay{s})
 		l.Server = &Server{Service: s, Entry: func(_ context.Context, f *namespace.File, _ bool) (*api.Entry, error) {
@@ -367,6 +365,9 @@ func (l *leader) ApplyTree(_ context.Context, op *api.TreeOp) (result *api.TreeR
 	r, name := l.rig, fmt.Sprintf("%T", op.GetChange())
 	for _, step := range op.GetKeySteps().GetSteps() {
 		name += string(step.GetKey())
+	}
+	if r.noRounds.Load() {
+		op.Writer = 0
 	}
 	dice, lost := r.dice(name), false
 	r.locked(func() { lost = dice.Float64() < r.faults.raft })

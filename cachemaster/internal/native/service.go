@@ -46,7 +46,6 @@ type Invalidations interface {
 
 // History is what this package needs of history.Guard.
 type History interface {
-	UseEpochs(context.Context) error
 	Await(context.Context) error
 	Evidence() string
 }
@@ -61,13 +60,7 @@ type Deps struct {
 	History History
 	// DirLeases has the read leases of mounts.
 	DirLeases *dirlease.Table
-	// UseFeature and CheckFeature are features.Gate.Use and Check.
-	UseFeature, CheckFeature func(ctx context.Context, names ...string) error
-	// UseIfKnown is features.Gate.UseIfKnown.
-	UseIfKnown func(ctx context.Context, name string) error
-	// Began is features.Gate.Began.
-	Began  func(name string) bool
-	Secure func() bool
+	Secure    func() bool
 	// Majority returns how many masters a commit needs.
 	Majority func() int
 	// Stored is told the path of each file that was committed by its name.
@@ -164,19 +157,7 @@ func (s *Service) apply(ctx context.Context, m fsm.Mount, op *api.TreeOp) (*api.
 	if err := s.checkModes(ctx, m, op); err != nil {
 		return nil, err
 	}
-	if err := s.admitACLs(ctx, op); err != nil {
-		return nil, err
-	}
-	if err := s.admitUpload(ctx, m, op.GetCommit()); err != nil {
-		return nil, err
-	}
-	if err := s.admitTruncations(ctx, op); err != nil {
-		return nil, err
-	}
-	if err := s.admitAllocation(ctx, op); err != nil {
-		return nil, err
-	}
-	if err := s.admitDrafts(ctx, op); err != nil {
+	if err := admitUpload(m, op.GetCommit()); err != nil {
 		return nil, err
 	}
 	quota, _ := ufs.ParseQuota(m.Options) // it was checked when it was set

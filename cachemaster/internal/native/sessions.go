@@ -12,7 +12,6 @@ import (
 	"millrace/cachemaster/tree"
 	"millrace/internal/access"
 	"millrace/internal/errs"
-	"millrace/internal/feature"
 	"millrace/internal/session"
 	"millrace/ufs"
 )
@@ -73,10 +72,14 @@ func (l *leases) count() int {
 	return len(l.all)
 }
 
-// hasSessions reports whether the cluster uses a feature that needs them.
-func (s *Service) hasSessions() bool {
-	st := s.Raft.State()
-	return st.Uses(feature.Native) || st.Uses(feature.Locks)
+// treesInUse reports whether the tables have anything to manage. In a cluster that only caches they have not.
+// It must not be called within a transaction.
+func (s *Service) treesInUse() (used bool) {
+	_ = s.Store.Trees(func(t *tree.Tx) error { // damage stops this master
+		used = t.InUse()
+		return nil
+	})
+	return used
 }
 
 // isOthers reports whether a session exists and is not the caller's, for whom it counts as expired.
@@ -104,13 +107,9 @@ func (s *Server) Acquire(ctx context.Context, r *api.AcquireRequest) (*api.Acqui
 		return nil, err
 	}
 	c, st := authz.CallerOf(ctx), s.Raft.State()
-	if !s.hasSessions() && r.GetWorker() == "" && slices.ContainsFunc(st.Mounts, func(m fsm.Mount) bool { return ufs.Writable(m.Options) }) {
-		if err := s.useLocks(ctx); err != nil { // nothing else needs a session there
-			return nil, err
-		}
-	}
+	mayLock := slices.ContainsFunc(st.Mounts, func(m fsm.Mount) bool { return ufs.Writable(m.Options) })
 	switch worker := r.GetWorker(); {
-	case !s.hasSessions():
+	case !s.treesInUse() && (worker != "" || !mayLock):
 		return nil, errs.Errorf(errs.Unsupported, "the cluster has no native under-store")
 	case worker != "" && (!c.ActsAsWorker() || len(worker) > convert.MaxIDLength):
 		return nil, errs.Errorf(errs.Permission, "%s is no worker", c.Rights.Name)
@@ -133,7 +132,7 @@ func (s *Server) Renew(ctx context.Context, r *api.RenewRequest) (*api.RenewRepl
 	if len(r.GetOpen()) > session.MaxOpen {
 		return nil, errs.Errorf(errs.Invalid, "a session may name up to %d open inodes and contents", session.MaxOpen)
 	}
-	id, reply := r.GetSession(), &api.RenewReply{Recording: s.Raft.State().Uses(feature.Savepoints)}
+	id, reply := r.GetSession(), &api.RenewReply{}
 	return reply, s.read(ctx, func(t *tree.Tx) error {
 		if reply.Expired = t.Session(id) == nil || isOthers(t, authz.CallerOf(ctx), id); reply.GetExpired() {
 			return nil
@@ -165,9 +164,6 @@ func (s *Server) Release(ctx context.Context, r *api.ReleaseRequest) (*api.Relea
 }
 
 func (s *Service) expireSession(ctx context.Context, id uint64) error {
-	if !s.Raft.State().Uses(feature.Savepoints) {
-		return s.endSession(ctx, id)
-	}
 	defer s.waiters.wakeAll()
 	_, err := s.apply(ctx, fsm.Mount{}, &api.TreeOp{Change: &api.TreeOp_ExpireSession{ExpireSession: id}})
 	return err

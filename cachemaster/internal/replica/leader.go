@@ -11,7 +11,6 @@ import (
 	"millrace/cachemaster/fsm"
 	"millrace/cachemaster/internal/await"
 	"millrace/internal/errs"
-	"millrace/internal/feature"
 )
 
 // Leader is the work of a master that leads.
@@ -81,15 +80,20 @@ func (r *Replica) establish(ctx context.Context) error {
 	}
 }
 
-// tryEstablish applies the log, begins an epoch, gives a new cluster its ID, and records this master's addresses.
+// tryEstablish applies the log, records the features that the state lacks, begins an epoch, gives a new
+// cluster its ID, and records this master's addresses.
 func (r *Replica) tryEstablish(ctx context.Context) error {
 	if err := r.Node.CatchUp(); err != nil {
 		return err
 	}
-	if r.State().Uses(feature.Epochs) {
-		if err := r.BeginEpoch(ctx); err != nil {
+	if missing := r.State().MissingFeatures(r.Version); missing != nil {
+		if _, err := r.Apply(ctx, fsm.Command{UseFeatures: missing}); err != nil {
 			return err
 		}
+	}
+	epoch := &fsm.BeginEpoch{ID: max(rand.Uint64(), 1), After: r.State().Mark(), Micros: uint64(max(r.Clock.Now().UnixMicro(), 0))}
+	if _, err := r.Apply(ctx, fsm.Command{BeginEpoch: epoch}); err != nil {
+		return err
 	}
 	if r.State().ClusterID == "" {
 		id, err := r.NewID()
@@ -121,13 +125,6 @@ func (r *Replica) Register(ctx context.Context, m fsm.Master) error {
 		}
 	}
 	_, err := r.Apply(ctx, fsm.Command{RegisterMaster: &m})
-	return err
-}
-
-// BeginEpoch commits a new epoch. The cluster uses feature.Epochs.
-func (r *Replica) BeginEpoch(ctx context.Context) error {
-	epoch := &fsm.BeginEpoch{ID: max(rand.Uint64(), 1), After: r.State().Mark(), Micros: uint64(max(r.Clock.Now().UnixMicro(), 0))}
-	_, err := r.Apply(ctx, fsm.Command{BeginEpoch: epoch})
 	return err
 }
 

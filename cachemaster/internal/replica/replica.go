@@ -37,9 +37,10 @@ type Deps struct {
 	// GRPC and HTTP are where others reach this master.
 	GRPC, HTTP string
 	// Veto says why a leader must not use or change its state at present; nil if it may.
-	Veto  func(context.Context) error
-	Clock await.Clock
-	Log   *slog.Logger
+	Veto    func(context.Context) error
+	Clock   await.Clock
+	Log     *slog.Logger
+	Version string // of this program
 }
 
 // Replica is this master's copy of the replicated state. It is safe for concurrent use.
@@ -127,7 +128,7 @@ func (r *Replica) commit(ctx context.Context, entry []byte) (fsm.Result, error) 
 
 // ofTheGroup reports whether a command is one without which the masters cannot lead or be replaced.
 func ofTheGroup(c fsm.Command) bool {
-	return c.Bootstrap != nil || c.RegisterMaster != nil || c.RemoveMaster != nil || c.BeginEpoch != nil
+	return c.Bootstrap != nil || c.RegisterMaster != nil || c.RemoveMaster != nil || c.UseFeatures != nil || c.BeginEpoch != nil
 }
 
 // deferrable reports whether the cluster can go on serving reads without a command.

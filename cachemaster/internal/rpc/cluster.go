@@ -21,7 +21,6 @@ import (
 	"millrace/cachemaster/internal/replica"
 	"millrace/internal/access"
 	"millrace/internal/errs"
-	"millrace/internal/feature"
 	"millrace/internal/security"
 )
 
@@ -145,8 +144,7 @@ func (s *clusterService) countBuilds(masters []*api.MasterInfo, workers []*api.W
 func featuresProto(st *fsm.State) []*api.UsedFeature {
 	var all []*api.UsedFeature
 	for _, f := range st.Features {
-		known, _ := feature.Find(f.Name) // else the state would not be open
-		all = append(all, &api.UsedFeature{Name: f.Name, Does: known.Does, Version: f.Version})
+		all = append(all, &api.UsedFeature{Name: f.Name, Does: f.Does(), Version: f.Version})
 	}
 	return all
 }

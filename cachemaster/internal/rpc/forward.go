@@ -4,12 +4,10 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"strings"
 
 	"millrace/api"
 	"millrace/api/wire"
 	"millrace/internal/errs"
-	"millrace/internal/feature"
 	"millrace/internal/s3call"
 )
 
@@ -18,11 +16,6 @@ func (s *writeService) Forward(ctx context.Context, in *api.S3Request) (*api.S3R
 	r, deposed := wire.ToS3Request(in), s.Raft.Deposed()
 	if err := s.Raft.Confirm(ctx); err != nil {
 		return nil, err
-	}
-	if r.Op == s3call.CreateUpload {
-		if err := s.checkClientUploads(); err != nil {
-			return nil, err
-		}
 	}
 	if !r.Op.Spec().Changes {
 		reply, err := s.Editor.Forward(ctx, r)
@@ -44,15 +37,4 @@ func (s *writeService) Forward(ctx context.Context, in *api.S3Request) (*api.S3R
 		return nil, errs.E(errs.Unavailable, "", "", fmt.Errorf("the change may have been made: %s", err.Error()))
 	}
 	return wire.FromS3Reply(reply), failed
-}
-
-// checkClientUploads is errs.Unsupported while a member could not go on with an upload that is
-// passed through.
-func (s *writeService) checkClientUploads() error {
-	f, _ := feature.Find(feature.ClientUploads)
-	blockers, err := s.Features.Blockers(f)
-	if err == nil && len(blockers.Lack) > 0 {
-		err = errs.E(errs.Unsupported, "", "", fmt.Errorf("uploads are not passed through while %s", strings.Join(blockers.Lack, ", ")))
-	}
-	return err
 }

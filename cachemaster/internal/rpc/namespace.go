@@ -221,7 +221,7 @@ func (b *listBatcher) flush() error {
 		}
 	}
 	err := b.stream.Send(&api.ListReply{
-		Entries: b.entries, LeftOut: b.leftOut, ValidMs: b.valid.Milliseconds(), AppliedIndex: b.index, InPart: b.r.GetPart() != nil,
+		Entries: b.entries, LeftOut: b.leftOut, ValidMs: b.valid.Milliseconds(), AppliedIndex: b.index,
 		CompleteMs: b.complete.Milliseconds(), Incomplete: b.incomplete,
 	})
 	b.entries, b.leftOut, b.bytes = nil, nil, 0
@@ -285,7 +285,7 @@ func (s *namespaceService) Free(ctx context.Context, r *api.FreeRequest) (*api.F
 	if err != nil {
 		return nil, errs.Wrap(err, "free", p)
 	}
-	s.Invalidations.PostIfUsed(ctx, p)
+	s.Invalidations.PostTree(ctx, p)
 	reply := &api.FreeReply{}
 	reply.Files, reply.FreedBytes = sum.Get()
 	return reply, nil

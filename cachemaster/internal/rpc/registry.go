@@ -13,7 +13,6 @@ import (
 	"millrace/block"
 	"millrace/cachemaster/blockmap"
 	"millrace/cachemaster/fsm"
-	"millrace/cachemaster/internal/builds"
 	"millrace/cachemaster/internal/convert"
 	"millrace/internal/errs"
 )
@@ -33,9 +32,6 @@ func (s *registryService) Register(ctx context.Context, r *api.RegisterRequest) 
 		return nil, err
 	}
 	st := s.Raft.State()
-	if err := builds.MayServe(st, r.GetWorkerId(), r.GetBuild()); err != nil {
-		return nil, err
-	}
 	if c := r.GetClusterId(); c != "" && c != st.ClusterID {
 		return nil, errs.E(errs.Invalid, "register worker", r.GetWorkerId(), fmt.Errorf("it belongs to cluster %s, this is %s", c, st.ClusterID)).
 			WithHint("use the worker's data directory with its own cluster, or an empty one")
@@ -82,9 +78,6 @@ func (s *registryService) Heartbeat(ctx context.Context, r *api.HeartbeatRequest
 		return nil, err
 	}
 	contained := s.History.Hear(r) // before the worker counts as live, and gets orders
-	if _, ok := s.Raft.State().Workers[r.GetWorkerId()]; ok && builds.Check("", "", r.GetBuild()) == nil {
-		s.Builds.PutWorker(r.GetWorkerId(), r.GetBuild()) // also of one that is refused
-	}
 	reply, err := s.Members.Heartbeat(r)
 	if err != nil {
 		return nil, err
@@ -96,7 +89,7 @@ func (s *registryService) Heartbeat(ctx context.Context, r *api.HeartbeatRequest
 	} else { // this master lags behind, or follows one that has lost its history
 		reply.Mounts, reply.Placement, reply.Rules = nil, nil, nil
 	}
-	reply.MasterId, reply.ChecksHistory = s.Raft.ID(), true
+	reply.MasterId = s.Raft.ID()
 	for _, m := range s.Raft.State().Masters {
 		reply.Masters = append(reply.Masters, &api.MasterAddress{Id: m.ID, Grpc: m.GRPC})
 	}

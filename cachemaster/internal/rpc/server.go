@@ -13,9 +13,7 @@ import (
 	"millrace/cachemaster/edit"
 	"millrace/cachemaster/fsm"
 	"millrace/cachemaster/internal/authz"
-	"millrace/cachemaster/internal/builds"
 	"millrace/cachemaster/internal/dirtimes"
-	"millrace/cachemaster/internal/features"
 	"millrace/cachemaster/internal/fsck"
 	"millrace/cachemaster/internal/group"
 	"millrace/cachemaster/internal/history"
@@ -55,8 +53,6 @@ type Deps struct {
 	Members   *members.Table
 	Workers   *members.Pool
 	Blocks    *blockmap.Map
-	Builds    *builds.Last
-	Features  *features.Gate
 	History   *history.Guard
 	Counters  *metrics.UFSCounters
 	Calls     metrics.Calls

@@ -21,7 +21,6 @@ import (
 	"millrace/internal/attr"
 	"millrace/internal/errs"
 	"millrace/internal/fairshare"
-	"millrace/internal/feature"
 	"millrace/ufs"
 )
 
@@ -88,12 +87,12 @@ func (s *writeService) OpenWrite(ctx context.Context, r *api.OpenWriteRequest) (
 	ctx = fairshare.WithUser(ctx, authz.CallerOf(ctx).Rights.ShareOf(r.GetUser()))
 	f, err := s.Editor.Open(ctx, string(r.GetPath()), r.GetHolder(), r.GetFresh())
 	at, _ := s.Namespace.PlaceOf(string(r.GetPath()))
-	recording := at.Mount.Tree() != nil && s.Raft.State().Uses(feature.Savepoints)
+	inTree := at.Mount.Tree() != nil
 	if f == nil {
-		return &api.OpenWriteReply{MountId: at.Mount.ID, Recording: recording}, err
+		return &api.OpenWriteReply{MountId: at.Mount.ID, InTree: inTree}, err
 	}
 	e, err := s.entry(ctx, f, true)
-	return &api.OpenWriteReply{Entry: e, ValidMs: f.Valid.Milliseconds(), MountId: f.Mount.ID, Recording: recording}, err
+	return &api.OpenWriteReply{Entry: e, ValidMs: f.Valid.Milliseconds(), MountId: f.Mount.ID, InTree: inTree}, err
 }
 
 // openThrough is OpenWrite for a file that bypasses write-back.

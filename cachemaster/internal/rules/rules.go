@@ -18,7 +18,6 @@ import (
 	"millrace/cachemaster/internal/members"
 	"millrace/cachemaster/namespace"
 	"millrace/internal/errs"
-	"millrace/internal/feature"
 	"millrace/internal/nspath"
 	"millrace/internal/progress"
 	"millrace/rule"
@@ -39,12 +38,6 @@ type Raft interface {
 	Confirm(context.Context) error
 }
 
-// Features is what the service needs of features.Gate.
-type Features interface {
-	Check(ctx context.Context, names ...string) error
-	Use(ctx context.Context, names ...string) error
-}
-
 // Service implements api.RulesServiceServer. It is safe for concurrent use.
 type Service struct {
 	api.UnimplementedRulesServiceServer
@@ -52,7 +45,6 @@ type Service struct {
 	Raft Raft
 	// Answered is fsm.Store.Answered.
 	Answered  func(fsm.Command) (fsm.Result, bool, error)
-	Features  Features
 	Namespace *namespace.Namespace
 	Members   *members.Table
 	Workers   *members.Pool
@@ -118,13 +110,7 @@ func (s *Service) changeRule(ctx context.Context, r *api.ChangeRuleRequest) erro
 	if err != nil {
 		return err
 	}
-	if err := s.Features.Check(ctx, feature.Rules); err != nil {
-		return errs.Wrap(err, opChangeRule, p)
-	}
 	if err := s.checkCapacity(ctx, set, old, next); err != nil {
-		return err
-	}
-	if err := s.Features.Use(ctx, feature.Rules); err != nil {
 		return err
 	}
 	_, err = s.Raft.Apply(ctx, c)

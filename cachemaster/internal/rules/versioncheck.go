@@ -3,7 +3,6 @@ package rules
 import (
 	"cmp"
 	"context"
-	"errors"
 	"log/slog"
 	"maps"
 	"path"
@@ -17,7 +16,6 @@ import (
 	"millrace/cachemaster/internal/convert"
 	"millrace/cachemaster/internal/members"
 	"millrace/cachemaster/namespace"
-	"millrace/internal/errs"
 	"millrace/internal/nspath"
 	"millrace/internal/wait"
 	"millrace/rule"
@@ -116,7 +114,7 @@ func (c *versionCheck) follow(ctx context.Context) {
 				pause = 0
 			}
 		}
-		if errors.Is(err, errs.Unsupported) || ctx.Err() != nil { // the former is an older worker
+		if ctx.Err() != nil {
 			return
 		}
 		if err != nil {

@@ -16,7 +16,6 @@ import (
 	"millrace/cachemaster/internal/members"
 	"millrace/cachemaster/namespace"
 	"millrace/internal/errs"
-	"millrace/internal/feature"
 	"millrace/loadjob"
 )
 
@@ -33,13 +32,7 @@ func (s *Scheduler) StartCopy(ctx context.Context, r *api.StartCopyRequest) (*ap
 		Source: fsm.Path(in.GetSource()), Target: fsm.Path(in.GetTarget()), Delete: in.GetDelete(),
 		MaxDelete: in.MaxDelete, BackupDir: fsm.Path(in.GetBackupDir()), IgnoreETags: in.GetIgnoreEtags(),
 	}
-	features := []string{feature.LoadOptions, feature.CopyJobs}
-	if spec.MaxDelete != nil || spec.BackupDir != "" || spec.IgnoreETags {
-		features = append(features, feature.CopyOptions)
-	}
-	if spec.Account = s.Writing.Modes.For(ctx).Record(); spec.Account != "" {
-		features = append(features, feature.JobAccounts)
-	}
+	spec.Account = s.Writing.Modes.For(ctx).Record()
 	o := loadOptionsOf(r.GetOptions())
 	err := o.Validate()
 	if o.MetadataOnly || o.Replicas > 0 || o.Medium != "" || o.Fill {
@@ -51,20 +44,12 @@ func (s *Scheduler) StartCopy(ctx context.Context, r *api.StartCopyRequest) (*ap
 	if err == nil {
 		_, err = copyjob.Check(ctx, s.Namespace, s.Writing.Stores, s.Raft.State(), *spec)
 	}
-	if err == nil {
-		err = s.Features.Use(ctx, features...)
-	}
 	if err != nil {
 		return nil, err
 	}
 	return s.submit(ctx, r.GetIdempotencyKey(), &fsm.SubmitJob{
 		Paths: []fsm.Path{spec.Source}, Spec: fsm.Spec{Copy: spec, Options: fsm.Options(o)}, Repeat: fsm.Repeat{Every: r.GetEvery()},
 	})
-}
-
-// StartCopyWithOptions implements api.JobServiceServer.
-func (s *Scheduler) StartCopyWithOptions(ctx context.Context, r *api.StartCopyRequest) (*api.SubmitLoadReply, error) {
-	return s.StartCopy(ctx, r)
 }
 
 func copyProto(c *fsm.Copy) *api.CopySpec {
@@ -80,7 +65,7 @@ func copyProto(c *fsm.Copy) *api.CopySpec {
 // runCopy is run for a copy. The error is why nothing can be planned.
 func (r *jobRun) runCopy(ctx context.Context, err error) {
 	spec, s, tracker := r.job.Spec.Copy, r.s, r.tracker()
-	rights := s.owners.of(r.job.ID, &r.job.Spec).Rights(s.Raft.State(), s.Secure())
+	rights := r.job.Spec.Owner.Rights(s.Raft.State(), s.Secure())
 	var refused error
 	r.copy, refused = copyjob.New(ctx, copyjob.Deps{
 		Writing: s.Writing, Namespace: s.Namespace, State: s.Raft.State, Worker: r.anyWorker,

@@ -42,7 +42,7 @@ type losses struct {
 	mu    sync.Mutex
 	files map[string]*api.LostFile // by file ID
 	more  members.Sum              // without names
-	asked map[string]bool          // workers that answered, older ones included
+	asked map[string]bool          // workers that answered
 	blind bool                     // one of them has not kept account for as long as the round takes
 	space bool                     // one of them has files that may be evicted for the rest of the job
 }
@@ -92,10 +92,6 @@ func (r *jobRun) ask(ctx context.Context, workers []members.Worker, l *losses) e
 		})
 		l.mu.Lock()
 		defer l.mu.Unlock()
-		if errs.KindOf(err) == errs.Unsupported { // an older one, which keeps no account
-			l.asked[w.ID] = true
-			return nil
-		}
 		if err != nil {
 			return err
 		}

@@ -42,17 +42,9 @@ type Raft interface {
 	Stopping() <-chan struct{}
 }
 
-// Features is what the scheduler needs of features.Gate.
-type Features interface {
-	Check(ctx context.Context, names ...string) error
-	Use(ctx context.Context, names ...string) error
-	UseIfKnown(ctx context.Context, name string) error
-}
-
 // Deps is what a scheduler is given.
 type Deps struct {
 	Raft      Raft
-	Features  Features
 	Namespace *namespace.Namespace
 	Members   *members.Table
 	Workers   *members.Pool
@@ -74,7 +66,6 @@ type Scheduler struct {
 	Deps
 
 	cfg     Config
-	owners  jobOwners
 	unsaved atomic.Pointer[unsavedFailures]
 	change  *await.Broadcast // a job changed, committed or live
 	ended   *await.Broadcast // a job came to its end
@@ -89,7 +80,7 @@ type Scheduler struct {
 // New returns a scheduler that runs no jobs yet.
 func New(cfg Config, deps Deps) *Scheduler {
 	return &Scheduler{
-		Deps: deps, cfg: cfg, owners: newJobOwners(), runs: make(map[string]*jobRun),
+		Deps: deps, cfg: cfg, runs: make(map[string]*jobRun),
 		change: await.NewBroadcast(), ended: await.NewBroadcast(), wake: make(chan struct{}, 1), due: make(chan struct{}, 1),
 	}
 }
@@ -155,7 +146,7 @@ func (s *Scheduler) startable() (jobs []fsm.Job) {
 	var queued []slotJob
 	for id, j := range st.Jobs {
 		o := &j.Spec.Options
-		job := slotJob{id: id, owner: s.owners.of(id, &j.Spec), throttled: o.Bandwidth > 0 || o.Concurrency > 0}
+		job := slotJob{id: id, owner: j.Spec.Owner, throttled: o.Bandwidth > 0 || o.Concurrency > 0}
 		if s.runs[id] != nil {
 			slots.take(job)
 		} else if !j.Final() {

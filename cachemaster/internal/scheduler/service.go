@@ -16,7 +16,6 @@ import (
 	"millrace/cachemaster/internal/convert"
 	"millrace/cachemaster/jobfiles"
 	"millrace/internal/errs"
-	"millrace/internal/feature"
 	"millrace/internal/rpcconn"
 	"millrace/loadjob"
 )
@@ -55,7 +54,7 @@ func (s *Scheduler) describe(j fsm.Job, r *jobRun) *api.Job {
 		Id: j.ID, StartedMs: j.StartedMillis, FinishedMs: j.FinishedMillis, LeftOut: s.leftOut(&j, r),
 		Paths: convert.Paths[[]byte](slices.Concat(j.Paths, j.Spec.Patterns)), ListPaths: int64(j.Spec.ListPaths),
 		Options: loadOptionsProto(j.Spec.Options), Schedule: j.Spec.Schedule, RoomBytes: s.Members.Capacity(j.Spec.Options.Medium),
-		Owner: string(s.owners.of(j.ID, &j.Spec)), Copy: copyProto(j.Spec.Copy),
+		Owner: string(j.Spec.Owner), Copy: copyProto(j.Spec.Copy),
 	}
 	if j.Spec.Copy != nil { // which needs no space in the cache
 		out.RoomBytes = 0
@@ -124,9 +123,6 @@ func (s *Scheduler) SetJob(ctx context.Context, r *api.SetJobRequest) (*api.SetJ
 	}
 	limits := loadjob.Options{Bandwidth: r.GetBandwidth(), Concurrency: int(r.GetConcurrency())}
 	if err := cmp.Or(limits.Validate(), s.Raft.State().CanSet(r.GetId())); err != nil {
-		return nil, err
-	}
-	if err := s.Features.Use(ctx, feature.LoadOptions); err != nil {
 		return nil, err
 	}
 	_, err := s.Raft.Apply(ctx, fsm.Command{SetJob: &fsm.SetJob{ID: r.GetId(), Bandwidth: r.Bandwidth, Concurrency: r.Concurrency}})
@@ -267,7 +263,7 @@ func (s *Scheduler) ListSchedules(ctx context.Context, _ *api.ListSchedulesReque
 		out := &api.Schedule{
 			Id: id, Paths: convert.Paths[[]byte](slices.Concat(sc.Paths, sc.Spec.Patterns)), ListPaths: int64(sc.Spec.ListPaths),
 			Options: loadOptionsProto(sc.Spec.Options), Every: sc.Repeat.Every, OnChange: sc.Repeat.OnChange,
-			NextMs: convert.Millis(nextRun(&sc)), LastJob: sc.LastJob, Owner: string(s.owners.of(id, &sc.Spec)), Copy: copyProto(sc.Spec.Copy),
+			NextMs: convert.Millis(nextRun(&sc)), LastJob: sc.LastJob, Owner: string(sc.Spec.Owner), Copy: copyProto(sc.Spec.Copy),
 		}
 		if out.Stopped = s.stopped(st, &sc); out.Stopped != "" {
 			out.NextMs = 0
@@ -281,9 +277,6 @@ func (s *Scheduler) ListSchedules(ctx context.Context, _ *api.ListSchedulesReque
 func (s *Scheduler) RemoveSchedule(ctx context.Context, r *api.RemoveScheduleRequest) (*api.RemoveScheduleReply, error) {
 	if err := s.Raft.Confirm(ctx); err != nil {
 		return nil, err
-	}
-	if !s.Raft.State().Uses(feature.LoadOptions) { // there is none, and older masters would stop
-		return nil, errs.E(errs.NotFound, "look up schedule", r.GetId(), nil)
 	}
 	result, err := s.Raft.Apply(ctx, fsm.Command{Key: r.GetIdempotencyKey(), RemoveSchedule: &fsm.RemoveSchedule{ID: r.GetId()}})
 	return &api.RemoveScheduleReply{LastJob: result.JobID}, err

@@ -16,7 +16,6 @@ import (
 	"millrace/cachemaster/internal/members"
 	"millrace/cachemaster/namespace"
 	"millrace/internal/errs"
-	"millrace/internal/feature"
 	"millrace/internal/glob"
 	"millrace/loadjob"
 )
@@ -33,11 +32,6 @@ func refuseLoad(format string, a ...any) *errs.Error {
 	return errs.E(errs.Invalid, opSubmit, "", fmt.Errorf(format, a...))
 }
 
-// SubmitLoad implements api.JobServiceServer.
-func (s *Scheduler) SubmitLoad(ctx context.Context, r *api.SubmitLoadRequest) (*api.SubmitLoadReply, error) {
-	return s.StartLoad(ctx, &api.StartLoadRequest{Paths: r.GetPaths(), IdempotencyKey: r.GetIdempotencyKey()})
-}
-
 // PutList implements api.JobServiceServer.
 func (s *Scheduler) PutList(ctx context.Context, r *api.PutListRequest) (*api.PutListReply, error) {
 	if err := s.Raft.Confirm(ctx); err != nil {
@@ -48,7 +42,7 @@ func (s *Scheduler) PutList(ctx context.Context, r *api.PutListRequest) (*api.Pu
 }
 
 func (s *Scheduler) putList(ctx context.Context, paths []string) (parts []string, err error) {
-	if err := errors.Join(checkPaths(paths), s.Features.Check(ctx, feature.LoadOptions)); err != nil {
+	if err := checkPaths(paths); err != nil {
 		return nil, err
 	}
 	return s.Files.PutList(ctx, paths)
@@ -157,16 +151,11 @@ func (s *Scheduler) sortGlobs(ctx context.Context, globs []string) (names, patte
 
 // submit commits a job, which starts now.
 func (s *Scheduler) submit(ctx context.Context, key string, c *fsm.SubmitJob) (_ *api.SubmitLoadReply, err error) {
-	if !c.Plain() {
-		if err := s.Features.Use(ctx, feature.LoadOptions); err != nil {
-			return nil, err
-		}
-	}
 	c.StartedMillis = s.Clock.Now().UnixMilli()
 	if c.ID, err = s.Raft.NewID(); err != nil {
 		return nil, err
 	}
-	s.setOwner(ctx, c)
+	c.Spec.Owner = authz.OwnerOf(ctx)
 	result, err := s.Raft.Apply(ctx, fsm.Command{Key: key, SubmitJob: c})
 	return &api.SubmitLoadReply{Id: result.JobID}, err
 }

@@ -18,7 +18,6 @@ import (
 	"millrace/cachemaster/tree"
 	"millrace/internal/access"
 	"millrace/internal/errs"
-	"millrace/internal/feature"
 )
 
 // jobService adds the jobs and schedules of snapshots to those of loads and copies. Who may read
@@ -107,7 +106,7 @@ func (v jobService) GetJob(ctx context.Context, r *api.GetJobRequest) (*api.Job,
 // ListJobs implements api.JobServiceServer.
 func (v jobService) ListJobs(ctx context.Context, r *api.ListJobsRequest) (*api.ListJobsReply, error) {
 	reply, err := v.JobServiceServer.ListJobs(ctx, r)
-	if err != nil || !v.s.Raft.State().Uses(feature.Snapshots) {
+	if err != nil {
 		return reply, err
 	}
 	err = v.s.Store.Trees(func(t *tree.Tx) error {
@@ -224,7 +223,7 @@ func (v jobService) schedules(ctx context.Context) (all []*api.Schedule, _ error
 // ListSchedules implements api.JobServiceServer. Those of snapshots come last.
 func (v jobService) ListSchedules(ctx context.Context, r *api.ListSchedulesRequest) (*api.ListSchedulesReply, error) {
 	reply, err := v.JobServiceServer.ListSchedules(ctx, r)
-	if err != nil || !v.s.Raft.State().Uses(feature.Snapshots) {
+	if err != nil {
 		return reply, err
 	}
 	own, err := v.schedules(ctx)

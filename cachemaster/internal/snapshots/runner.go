@@ -14,7 +14,6 @@ import (
 	"millrace/cachemaster/namespace"
 	"millrace/cachemaster/tree"
 	"millrace/internal/errs"
-	"millrace/internal/feature"
 )
 
 const (
@@ -96,9 +95,6 @@ func (s *Service) Run(ctx context.Context) {
 }
 
 func (s *Service) unfinished() (all []tree.Snapshot) {
-	if !s.Raft.State().Uses(feature.Snapshots) {
-		return nil
-	}
 	_ = s.Store.Trees(func(t *tree.Tx) error { // damage stops the master
 		for j := range t.Jobs() {
 			if !j.Ended() {

@@ -17,7 +17,6 @@ import (
 	"millrace/cachemaster/tree"
 	"millrace/internal/access"
 	"millrace/internal/errs"
-	"millrace/internal/feature"
 	"millrace/loadjob"
 )
 
@@ -77,9 +76,7 @@ func (s *Service) runSchedules(ctx context.Context) {
 
 // serveSchedules removes old snapshots and submits new ones. It returns when to look again.
 func (s *Service) serveSchedules(ctx context.Context) (pause time.Duration, failed error) {
-	if pause = checkInterval; !s.Raft.State().Uses(feature.Snapshots) {
-		return pause, nil
-	}
+	pause = checkInterval
 	var idle []tree.Schedule
 	var made map[uint64][]uint64
 	err := s.Store.Trees(func(t *tree.Tx) error {

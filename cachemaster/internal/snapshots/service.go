@@ -66,12 +66,10 @@ type Deps struct {
 	Stores    *namespace.Stores
 	Modes     *modes.Guard
 	Workers   func() []members.Worker // that are live
-	// UseFeature is features.Gate.Use.
-	UseFeature func(ctx context.Context, names ...string) error
-	Secure     func() bool
-	SpoolDir   string
-	Clock      await.Clock
-	Log        *slog.Logger
+	Secure    func() bool
+	SpoolDir  string
+	Clock     await.Clock
+	Log       *slog.Logger
 }
 
 // Service implements api.SnapshotServiceServer. It is safe for concurrent use.

@@ -68,7 +68,7 @@ func (r *rig) elect() {
 	s := New(Deps{
 		Raft: r, Store: r, Volumes: native.Volumes{Service: native.New(native.Deps{Raft: r, Store: r, DirLeases: dirlease.New(clock, log), Clock: clock, Log: log})},
 		Namespace: namespace.New(namespace.DefaultConfig(), time.Now, r.State, stores), Stores: stores,
-		UseFeature: func(context.Context, ...string) error { return nil }, Secure: func() bool { return false },
+		Secure:   func() bool { return false },
 		SpoolDir: r.t.TempDir(), Clock: clock, Log: log,
 	})
 	ctx, stop := context.WithCancel(r.t.Context())

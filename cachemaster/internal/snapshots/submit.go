@@ -13,7 +13,6 @@ import (
 	"millrace/cachemaster/tree"
 	"millrace/internal/access"
 	"millrace/internal/errs"
-	"millrace/internal/feature"
 	"millrace/ufs"
 )
 
@@ -140,13 +139,6 @@ func (s *Service) chooseMethod(ctx context.Context, p *plan, source namespace.Fi
 
 // submit returns the job's ID.
 func (s *Service) submit(ctx context.Context, p plan, schedule *api.TreeSchedule, request []byte) (uint64, error) {
-	features := []string{feature.Snapshots}
-	if p.job.GetAccount() != "" {
-		features = append(features, feature.JobAccounts)
-	}
-	if err := s.UseFeature(ctx, features...); err != nil {
-		return 0, err
-	}
 	dirPath, name := ufs.Split(p.target.Path)
 	dir, err := s.Volumes.MakeDirs(ctx, namespace.Place{Mount: p.target.Mount, Path: dirPath})
 	if err != nil {

@@ -16,7 +16,6 @@ import (
 	"millrace/cachemaster/fsm"
 	"millrace/cachemaster/tree"
 	"millrace/internal/errs"
-	"millrace/internal/feature"
 	"millrace/internal/must"
 	"millrace/ufs"
 )
@@ -40,8 +39,6 @@ func New(tb testing.TB) *Master {
 	tb.Cleanup(func() { must.OK(tb, store.Close()) })
 	m := &Master{Store: store}
 	for _, c := range []fsm.Command{
-		{UseFeature: &fsm.UsedFeature{Name: feature.Native}},
-		{UseFeature: &fsm.UsedFeature{Name: feature.Snapshots}},
 		{AddUFS: &fsm.AddUFS{
 			Path: "/", URI: ufs.NativeURI, Options: map[string]string{ufs.OptionWrite: ufs.WriteThrough}, BlockSize: 64 << 20,
 			Freshness: fsm.FreshAlways, Native: &fsm.Native{Key: []byte("key")},

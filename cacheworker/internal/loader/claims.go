@@ -30,9 +30,8 @@ func newClaims(store *tier.Store) *claims {
 	return &claims{store: store, begun: time.Now(), jobs: map[string]*jobClaim{}}
 }
 
-// of returns the claim of a task's job, and releases those of the jobs that have ended. An
-// older master does not say which jobs are open, so its tasks get no claim: nothing would
-// release it.
+// of returns the claim of a task's job, and releases those of the jobs that have ended. A task that
+// names no open job gets no claim: nothing would release it.
 func (l *claims) of(task *api.LoadTask) *tier.Claim {
 	job, open := task.GetJobId(), task.GetOpenJobs()
 	if len(open) == 0 {

@@ -113,7 +113,7 @@ func Paths(table *api.Mounts) map[uint64]string {
 func Load(dataDir string) (*api.Mounts, error) {
 	table := &api.Mounts{}
 	err := statefile.Read("read mount table", filepath.Join(dataDir, FileName), func(b []byte) error {
-		// After a downgrade the file may have fields of a later release.
+		// The file may have fields of a later build.
 		return protojson.UnmarshalOptions{DiscardUnknown: true}.Unmarshal(b, table)
 	})
 	if err != nil {

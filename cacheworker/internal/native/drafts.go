@@ -69,7 +69,7 @@ func (s *Service) Do(ctx context.Context, r Request, data []byte) (*api.DraftRep
 		failure.Retained, failure.Lost = reply.GetRetained(), endsOnlyAttempt(err)
 		return failure, nil
 	}
-	reply.NowMs, reply.Recording = time.Now().UnixMilli(), reply.GetRecording() || s.space.answer.Load().GetRecording()
+	reply.NowMs = time.Now().UnixMilli()
 	return reply, nil
 }
 
@@ -77,7 +77,7 @@ func (s *Service) do(ctx context.Context, r Request, data []byte, reply *api.Dra
 	var d *draft
 	switch r.GetOp() {
 	case api.DraftOp_DRAFT_OP_WRITE, api.DraftOp_DRAFT_OP_TRUNCATE:
-		d, err = s.change(ctx, r, data, reply)
+		d, err = s.change(ctx, r, data)
 	case api.DraftOp_DRAFT_OP_READ:
 		reply.Data = make([]byte, r.GetLength())
 		if r.GetNumber() == 0 {
@@ -110,13 +110,12 @@ func (s *Service) do(ctx context.Context, r Request, data []byte, reply *api.Dra
 	return err
 }
 
-func (s *Service) change(ctx context.Context, r Request, data []byte, reply *api.DraftReply) (*draft, error) {
+func (s *Service) change(ctx context.Context, r Request, data []byte) (*draft, error) {
 	first := r.GetNumber() == 1 && !r.isResumed()
 	d, err := s.find(ctx, r, first)
 	if err == nil {
 		err = d.change(ctx, r, data)
 	}
-	reply.Recording = err == nil && first && d.activateFeature(ctx)
 	return d, err
 }
 

@@ -45,7 +45,7 @@ func (s *Service) resume(ctx context.Context, r Request, reply *api.DraftReply) 
 	found, err := s.stepDraft(ctx, readTimeout, d.step(&api.TreeDraftStep{Kind: api.TreeDraftStep_KIND_RESUME, Ref: r.GetRef()}))
 	if err != nil {
 		d.discard()
-		if kind := errs.KindOf(err); kind == errs.Unknown || kind == errs.Unsupported || kind == errs.Invalid { // the leader has refused
+		if kind := errs.KindOf(err); kind == errs.Unknown || kind == errs.Invalid { // the leader has refused
 			return err
 		}
 		return attemptError{err}

@@ -31,7 +31,6 @@ const (
 // savepoint is what a draft knows of its own. The draft's lock guards what is not atomic.
 type savepoint struct {
 	number  atomic.Uint64 // of the last change that it surely has
-	refused atomic.Bool   // the cluster has members of earlier releases
 	window  atomic.Pointer[window]
 	touched atomic.Pointer[time.Time] // nil if the leader cannot have one
 
@@ -67,7 +66,7 @@ func (p *savepoint) noteCut(size int64) {
 }
 
 func (d *draft) isResumable() bool {
-	return d.origin != nil && !d.saved.refused.Load() && !d.outgrown.Load()
+	return d.origin != nil && !d.outgrown.Load()
 }
 
 // ref returns nil for the draft of a writer that keeps no changes.
@@ -76,12 +75,6 @@ func (d *draft) ref() *api.DraftRef {
 		return nil
 	}
 	return &api.DraftRef{Slot: d.origin.GetSlot(), Sequence: d.origin.GetSequence(), Attempt: d.origin.GetAttempt(), Saved: d.saved.number.Load()}
-}
-
-// activateFeature follows a draft's first change, since the masters record no feature once a worker has failed.
-// It reports whether it has.
-func (d *draft) activateFeature(ctx context.Context) bool {
-	return d.isResumable() && !d.s.space.answer.Load().GetRecording() && d.tell(ctx, api.TreeDraftStep_KIND_TOUCH, 0)
 }
 
 // saveIfAsked ignores a writer that has not heard of the last savepoint yet. The lock is held.
@@ -131,11 +124,8 @@ func (d *draft) endSaving(err error, number uint64, spans []block.Span) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	p, s := &d.saved, d.saved.saving
-	switch s.running, s.err = false, err; {
-	case errors.Is(err, errs.Unsupported):
-		s.err = nil
-		p.refused.Store(true)
-	case err == nil && !d.ending && d.staging == nil: // else another goroutine may have the batch
+	s.running, s.err = false, err
+	if err == nil && !d.ending && d.staging == nil { // else another goroutine may have the batch
 		d.batch.MarkSaved(spans)
 		p.number.Store(number)
 		p.window.Store(nil)

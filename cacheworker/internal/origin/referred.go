@@ -2,14 +2,12 @@ package origin
 
 import (
 	"context"
-	"errors"
 	"time"
 
 	"millrace/api"
 	"millrace/block"
 	"millrace/blockio"
 	"millrace/cacheworker/internal/referral"
-	"millrace/internal/errs"
 )
 
 // asksForReferrals reports whether r is a read at the owner that other holders might serve.
@@ -47,9 +45,6 @@ func (r *peerRead) refer(ctx context.Context, e block.Extent) (referrals []block
 		referrals, err = r.conn.Refer(ctx, r.req.Ticket, req)
 		return err
 	})
-	if errors.Is(err, errs.Unsupported) { // an older release
-		return []blockio.Referral{{Extent: e}}, nil
-	}
 	return referrals, err
 }
 

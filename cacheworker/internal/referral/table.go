@@ -23,8 +23,8 @@
 //  3. What a source fails to deliver comes from the owner. Workers report their slowest source, and the owner
 //     prefers others to it for 10 to 20 s.
 //
-// The owner forgets who has a part of the file a minute after it was last asked for. Workers of release 3e567cdb
-// and earlier neither give nor follow referrals. millrace_worker_peer_referred_bytes_total counts the bytes read
+// The owner forgets who has a part of the file a minute after it was last asked for.
+// millrace_worker_peer_referred_bytes_total counts the bytes read
 // by referral.
 //
 // Files of that size can fill the links, so in a cluster of any size a slow answer is not taken for a failure at

@@ -110,9 +110,6 @@ func (m *Masters) CallLeader(ctx context.Context, attempt func(context.Context, 
 }
 
 func (m *Masters) call(ctx context.Context, l *link, attempt func(context.Context, *grpc.ClientConn) error) error {
-	if l.reporter.predatesEpochs.Load() {
-		return unavailable(errOldRelease)
-	}
 	ctx, cancel := context.WithTimeout(m.withRun(ctx), m.cfg.Timeout)
 	defer cancel()
 	return attempt(ctx, l.conn)

@@ -63,8 +63,6 @@ type reporter struct {
 	inContact atomic.Bool   // the last heartbeat was answered
 	retired   chan struct{} // closed when it is to end, without a word to the master
 	retireOne sync.Once
-	// predatesEpochs says that the master's release has no epochs, while the worker has seen one.
-	predatesEpochs atomic.Bool
 
 	contact chan bool // from sendHeartbeats to sendReports: whether the master listens
 	heard   bool      // the same; only sendReports uses it until it ends
@@ -234,9 +232,6 @@ func (r *reporter) exchange(ctx context.Context) (heard, news bool, err error) {
 		r.standing.refused(err)
 		return false, false, err
 	}
-	if r.predatesEpochs.Store(told.GetSeen().GetEpoch() != 0 && !reply.GetChecksHistory()); r.predatesEpochs.Load() {
-		return false, false, errOldRelease
-	}
 	if err := r.worker.Adopt(reply.GetClusterId(), reply.GetMounts(), reply.GetPlacement()); err != nil {
 		return false, false, err
 	}
@@ -269,10 +264,10 @@ func (r *reporter) exchange(ctx context.Context) (heard, news bool, err error) {
 	return true, r.advanced(told), nil
 }
 
-// noteRefusal tells the worker if it lacks a feature that its cluster uses, so that its
+// noteRefusal tells the worker if the master speaks another protocol, so that its
 // readiness check can say so.
 func (r *reporter) noteRefusal(err error) {
-	if errors.Is(err, errs.Unsupported) {
+	if errors.Is(err, errs.Incompatible) {
 		r.worker.Refused(err)
 	}
 }

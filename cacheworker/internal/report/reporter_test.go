@@ -137,14 +137,14 @@ func after(d time.Duration) {
 	synctest.Wait()
 }
 
-// TestReporterIsRefused: a worker that lacks what its cluster uses knows why it is
+// TestReporterIsRefused: a worker of another protocol knows why it is
 // not let in, and goes on asking.
 func TestReporterIsRefused(t *testing.T) {
 	m, s := reporttest.NewMaster(), &fakeWorker{}
-	m.Refuses = errs.E(errs.Unsupported, "let in worker", "W", nil)
+	m.Refuses = errs.Incompatible
 	reporting(t, m, s, func() {
 		after(10 * time.Second)
-		if !errors.Is(s.refusal, errs.Unsupported) || s.isKnown() {
+		if !errors.Is(s.refusal, errs.Incompatible) || s.isKnown() {
 			t.Errorf("refused because of %v, registered: %v", s.refusal, s.isKnown())
 		}
 		m.Set(func() { m.Refuses = nil })

@@ -20,11 +20,6 @@ import (
 // historyFile holds the last mark in the data directory.
 const historyFile = "history.json"
 
-// errOldRelease is the refusal of masters that cannot have written the worker's mark.
-var errOldRelease error = errs.E(errs.Stale, "", "", errors.New("the masters have started from an old image: they run a release without epochs, and this worker has seen one")).
-	WithHint("start the newer release on their newest directories; if those are lost, run its `millrace masters recover`. " +
-		"After a deliberate rollback, remove " + historyFile + " from the worker's data directory")
-
 // standing is whether the worker may act for its masters. It keeps the last mark that a leader has
 // given of its state, and what the leader has said against the worker. It is safe for concurrent use.
 type standing struct {
@@ -111,21 +106,7 @@ func (s *standing) refusal() error {
 
 // Refusal says why the worker must not act for its masters: they have started from an old image, or
 // another process has its ID. It is nil if it may.
-func (m *Masters) Refusal() error {
-	if err := m.standing.refusal(); err != nil {
-		return err
-	}
-	links, old := m.links(), 0
-	for _, l := range links {
-		if l.reporter.predatesEpochs.Load() && l.reporter.inContact.Load() {
-			old++
-		}
-	}
-	if 2*old > len(links) {
-		return errOldRelease
-	}
-	return nil
-}
+func (m *Masters) Refusal() error { return m.standing.refusal() }
 
 // withRun has the calls of ctx say who makes them, and what that worker has seen.
 func (m *Masters) withRun(ctx context.Context) context.Context {

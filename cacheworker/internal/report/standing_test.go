@@ -48,30 +48,14 @@ func (r *rig) refuses(t *testing.T, kind errs.Kind) {
 }
 
 func TestMastersFromAnOldImage(t *testing.T) {
-	for name, old := range map[string]func(*reporttest.Master){
-		"that say so":                 func(m *reporttest.Master) { m.Refuses = errs.Stale },
-		"of a release without epochs": func(m *reporttest.Master) { m.Mark = nil },
-	} {
-		t.Run(name, func(t *testing.T) {
-			r, m := marked(t)
-			m.Set(func() { old(m); m.Down, m.Mounts = false, &api.Mounts{Version: 99} })
-			r.refuses(t, errs.Stale)
-			if v := r.HeartbeatRequest().GetMountsVersion(); v != 0 {
-				t.Errorf("the worker has taken their mount table %d", v)
-			}
-			m.Set(func() { m.Refuses, m.Mark = nil, &api.HistoryMark{Epoch: 8, Index: 20} })
-			must.Eventually(t, "the right masters are obeyed", func() bool { return r.masters.Refusal() == nil })
-		})
-	}
-}
-
-// After a recovery, the masters of the old release stay down.
-func TestAnOldReleaseCountsWhileItAnswers(t *testing.T) {
 	r, m := marked(t)
-	m.Set(func() { m.Down, m.Mark = false, nil })
+	m.Set(func() { m.Refuses, m.Down, m.Mounts = errs.Stale, false, &api.Mounts{Version: 99} })
 	r.refuses(t, errs.Stale)
-	m.Set(func() { m.Down = true })
-	must.Eventually(t, "the refusal ends", func() bool { return r.masters.Refusal() == nil })
+	if v := r.HeartbeatRequest().GetMountsVersion(); v != 0 {
+		t.Errorf("the worker has taken their mount table %d", v)
+	}
+	m.Set(func() { m.Refuses, m.Mark = nil, &api.HistoryMark{Epoch: 8, Index: 20} })
+	must.Eventually(t, "the right masters are obeyed", func() bool { return r.masters.Refusal() == nil })
 }
 
 func TestADamagedMarkIsNone(t *testing.T) {

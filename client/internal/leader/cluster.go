@@ -55,7 +55,7 @@ func (m *Masters) streamMembership(ctx context.Context, cc *grpc.ClientConn, eac
 func (m *Masters) AccessToken(ctx context.Context) (reply *api.GetPassReply, err error) {
 	err = m.Call(ctx, "get an access token", "", func(ctx context.Context, cc *grpc.ClientConn) (err error) {
 		reply, err = api.NewAccessServiceClient(cc).GetPass(ctx, &api.GetPassRequest{})
-		return ExplainUnknown(ctx, cc, err)
+		return err
 	})
 	return reply, err
 }

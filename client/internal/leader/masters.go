@@ -103,6 +103,13 @@ func (m *Masters) pick() (string, *grpc.ClientConn, error) {
 	return addr, cc, err
 }
 
+// areMost reports whether so many masters are a majority of those that are known.
+func (m *Masters) areMost(n int) bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return 2*n > len(m.addrs)
+}
+
 // conn returns the connection to a master. The lock is held.
 func (m *Masters) conn(addr string) (*grpc.ClientConn, error) {
 	if m.closed {
@@ -255,6 +262,7 @@ func (m *Masters) retry(ctx context.Context, how Repeat, f Func) error {
 	}
 	p := retry.Backoff{Max: maxLeaderPause}
 	var ufsErr error // an under-store failure that the leader reported
+	incompatible := map[string]bool{}
 	for hops := 0; ; {
 		addr, cc, err := m.pick()
 		if err != nil {
@@ -269,14 +277,9 @@ func (m *Masters) retry(ctx context.Context, how Repeat, f Func) error {
 		}
 		switch errs.KindOf(err) {
 		case errs.NotLeader:
-			nl, ok := errors.AsType[*rpcerr.NotLeader](err)
-			named := ok && m.moved(addr, nl.Leader)
-			if named && hops < maxHops {
+			if m.redirected(addr, err) && hops < maxHops {
 				hops++
 				continue
-			}
-			if !named {
-				m.failed(addr)
 			}
 			hops = 0
 		case errs.Unavailable, errs.Timeout:
@@ -290,6 +293,12 @@ func (m *Masters) retry(ctx context.Context, how Repeat, f Func) error {
 			if how != Always {
 				return end
 			}
+		case errs.Incompatible:
+			m.failed(addr)
+			incompatible[addr] = true
+			if m.areMost(len(incompatible)) { // else the others may have a leader
+				return fmt.Errorf("master %s: %w", addr, err)
+			}
 		default:
 			m.answered(addr) // it leads, or it would not have looked
 			return err
@@ -299,6 +308,15 @@ func (m *Masters) retry(ctx context.Context, how Repeat, f Func) error {
 		}
 		m.find(budget)
 	}
+}
+
+// redirected takes the answer of a master that does not lead, and reports whether it has named another one.
+func (m *Masters) redirected(addr string, answer error) bool {
+	if nl, ok := errors.AsType[*rpcerr.NotLeader](answer); ok && m.moved(addr, nl.Leader) {
+		return true
+	}
+	m.failed(addr)
+	return false
 }
 
 // unanswered is the error of a call that has run out of time. last came from the master

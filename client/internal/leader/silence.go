@@ -3,7 +3,6 @@ package leader
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"sync"
 	"time"
@@ -73,7 +72,7 @@ func (m *Masters) untilSilent(ctx context.Context, cc *grpc.ClientConn) {
 		within, cancel := context.WithTimeout(ctx, silence)
 		_, err := api.NewGroupServiceClient(cc).Leader(within, &api.LeaderRequest{})
 		cancel()
-		if err != nil && !errors.Is(err, errs.Unsupported) {
+		if err != nil {
 			return
 		}
 	}
@@ -136,8 +135,6 @@ func (m *Masters) poll(ctx context.Context, addr string) (leads, named string, a
 			defer mu.Unlock()
 			switch {
 			case err != nil:
-				// An older master that lacks the method is alive, too.
-				alive = alive || a == addr && errors.Is(err, errs.Unsupported)
 			case reply.GetLeads():
 				leads, alive = a, alive || a == addr
 				if a != addr {

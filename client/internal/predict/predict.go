@@ -26,8 +26,7 @@
 //     free. A mount needs the whole listing in its entry_cache; a gateway knows the first 65,536 names.
 //
 // Of each file, as much of the beginning is fetched as was read of earlier ones, up to 16 MiB. So a scan of
-// headers fetches only headers. A lost hint costs time only. Workers of release 3e567cdb and earlier follow hints
-// only from their own host, for files of up to 256 KiB.
+// headers fetches only headers. A lost hint costs time only.
 package predict
 
 import (

@@ -3,7 +3,6 @@ package route
 import (
 	"container/list"
 	"context"
-	"errors"
 	"fmt"
 	"os"
 	"sync"
@@ -35,7 +34,6 @@ type plane interface {
 
 // passing is the part of plane that concerns descriptors.
 type passing interface {
-	Descriptor(ctx context.Context, handle uint32, o blockio.DescriptorOptions) (f *os.File, base int64, err error)
 	PartialDescriptor(ctx context.Context, handle uint32) (f *os.File, base int64, mark uint64, err error)
 	ReadInPlace(ctx context.Context, handle uint32, p []byte, off int64, mark uint64, o blockio.ReadOptions) (inPlace bool, err error)
 	OpenDescriptors(ctx context.Context, tickets []*block.Ticket, o blockio.DescriptorOptions) []blockio.Passed
@@ -53,11 +51,7 @@ type dataConn struct {
 	sent     sentToken
 	maxIdle  int
 
-	// The features of the connection.
-	hasFD      bool // it passes descriptors
-	hasInPlace bool // also of files that are still filling
-	hasOpenFD  bool // also of many files at once, without handles
-	mayDecline bool // the worker knows optional replicas
+	hasFD bool // the connection passes descriptors
 
 	mu        sync.Mutex
 	handles   map[block.FileID]*handle
@@ -112,19 +106,6 @@ func (c *dataConn) readInPlace(ctx context.Context, t *block.Ticket, r *Piece, o
 	return c.ReadInPlace(ctx, h.id, r.Buf, r.Offset, r.Mark, o)
 }
 
-func (c *dataConn) descriptor(ctx context.Context, t *block.Ticket, o blockio.DescriptorOptions) (*os.File, int64, error) {
-	if c.hasOpenFD {
-		p := c.OpenDescriptors(ctx, []*block.Ticket{t}, o)[0]
-		return p.File, p.Base, p.Err
-	}
-	h, err := c.acquire(ctx, t, nil)
-	if err != nil {
-		return nil, 0, err
-	}
-	defer c.release(h)
-	return c.Descriptor(ctx, h.id, o)
-}
-
 // firstRead is a read that travels with the request that opens a small file.
 type firstRead struct {
 	p    []byte
@@ -137,10 +118,8 @@ type firstRead struct {
 func (c *dataConn) open(ctx context.Context, t *block.Ticket, first *firstRead) (uint32, error) {
 	if first != nil && t.Length <= smallFile {
 		id, err := c.OpenRead(ctx, t, first.p, first.off, first.o)
-		if !errors.Is(err, errs.Unsupported) {
-			first.done = err == nil
-			return id, err
-		}
+		first.done = err == nil
+		return id, err
 	}
 	return c.Open(ctx, t)
 }

@@ -26,9 +26,7 @@ func (w *countedWire) Open(context.Context, *block.Ticket) (uint32, error) {
 }
 
 func (w *countedWire) OpenRead(_ context.Context, _ *block.Ticket, p []byte, _ int64, _ blockio.ReadOptions) (uint32, error) {
-	if w.openRead == nil || !errors.Is(w.openRead, errs.Unsupported) { // which a Conn says by itself
-		w.did = append(w.did, "open and read")
-	}
+	w.did = append(w.did, "open and read")
 	clear(p)
 	return 7, w.openRead
 }
@@ -49,7 +47,6 @@ func TestFirstRead(t *testing.T) {
 	}{
 		"small":                    {smallFile, nil, []string{"open and read", "read"}},
 		"large":                    {smallFile + 1, nil, []string{"open", "read", "read"}},
-		"a worker that cannot":     {1000, errs.Unsupported, []string{"open", "read", "read"}},
 		"a worker that fails once": {1000, errs.Unavailable, []string{"open and read", "open and read"}},
 	} {
 		t.Run(name, func(t *testing.T) {

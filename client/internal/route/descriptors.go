@@ -109,8 +109,8 @@ func (w *workers) descriptor(ctx context.Context, m *member, t *block.Ticket, o 
 		if !c.hasFD {
 			return errs.E(errs.Unsupported, "", "", errNoDescriptors)
 		}
-		p.File, p.Base, err = c.descriptor(ctx, t, o)
-		return err
+		p = c.OpenDescriptors(ctx, []*block.Ticket{t}, o)[0]
+		return p.Err
 	})
 	return p
 }
@@ -127,7 +127,7 @@ func (f *Reader) PartialDescriptor(ctx context.Context, id block.WorkerID) (file
 	if err != nil {
 		return nil, 0, 0, err
 	}
-	if !c.hasInPlace {
+	if !c.hasFD {
 		return nil, 0, 0, errs.E(errs.Unsupported, "", "", errNoDescriptors)
 	}
 	h, err := c.acquire(ctx, t, nil)
@@ -154,7 +154,7 @@ func (r *Router) descriptors(ctx context.Context, id block.WorkerID, tickets []*
 		x.record(ctx, err)
 		return nil, false
 	}
-	if !c.hasOpenFD {
+	if !c.hasFD {
 		return nil, false
 	}
 	return c.OpenDescriptors(ctx, tickets, o), true

@@ -5,7 +5,6 @@ import (
 	"testing"
 	"time"
 
-	"millrace/api"
 	"millrace/block"
 	"millrace/client/internal/workertest"
 	"millrace/internal/errs"
@@ -46,17 +45,6 @@ func TestDeclinedReadsGoToTheOwner(t *testing.T) {
 	}
 	if asked, served := local.Reads.Load(), c.workers[c.owner(tk, 0, 0)].Reads.Load(); asked != 20 || served != 20 || r.workers.tripped(local.ID) {
 		t.Errorf("%d reads were declined and %d served; circuit breaker open: %v", asked, served, r.workers.tripped(local.ID))
-	}
-}
-
-func TestEarlierWorkerCopiesNoSpreadFile(t *testing.T) {
-	c := newCluster(t, 3)
-	c.master.tell(func(m *api.Membership) { m.Placement.WholeFileLimit = 1 })
-	tk := c.master.addFile("/x", "1", 1000, 1<<20, time.Time{})
-	r, local := besideWorker(t, c, tk)
-	check(t, open(t, r, "/x"), workertest.BytesOf(tk), 0, 1000)
-	if n := local.Reads.Load(); n != 0 {
-		t.Errorf("a worker that cannot decline got %d reads", n)
 	}
 }
 

@@ -172,7 +172,7 @@ func (p *tokens) withRenewal(ctx context.Context, request func() error) error {
 		return request()
 	case errs.KindOf(failed) == errs.Permission:
 		return failed // the masters do not know this client any more
-	case errs.KindOf(failed) == errs.Unsupported, old != nil && time.Now().Before(old.end):
+	case old != nil && time.Now().Before(old.end):
 		return err
 	default:
 		return errs.E(errs.Unavailable, "", "", fmt.Errorf("%s; %w", err.Error(), failed))

@@ -184,11 +184,8 @@ func (w *workers) readAt(ctx context.Context, x *Worker, t *block.Ticket, r *Pie
 		if err != nil {
 			return err
 		}
-		if role.optional && role.replica && !c.mayDecline && !m.placement.PlacesWhole(t.Length) {
-			return errDeclined // an earlier release would keep all blocks as its own
-		}
 		o := blockio.ReadOptions{Priority: blockio.PriorityRead, PlacementEpoch: m.placement.Epoch, Replica: role.replica, Optional: role.optional}
-		if r.Worker == x.id && c.hasInPlace {
+		if r.Worker == x.id && c.hasFD {
 			r.InPlace, err = c.readInPlace(ctx, t, r, o)
 		} else {
 			err = c.readAt(ctx, t, r.Buf, r.Offset, o)
@@ -246,9 +243,6 @@ func (w *workers) dial(ctx context.Context, m *member) (*dataConn, error) {
 	d := newDataConn(c, w.cfg.IdleHandles)
 	d.write, d.describe, d.prefetch = c.Write, c.Describe, c.Prefetch
 	d.hasFD = c.Hello().Features&blockio.FeatureFD != 0
-	d.hasOpenFD = c.Hello().Features&blockio.FeatureOpenFD != 0
-	d.mayDecline = c.Hello().Features&blockio.FeaturePrefetch != 0
-	d.hasInPlace = c.Hello().Features&blockio.FeatureInPlace != 0
 	if c.Hello().Features&blockio.FeaturePass != 0 {
 		d.sent.send, d.sent.turn = c.ShowPass, make(chan struct{}, 1)
 		d.sent.last.Store(sent)

@@ -23,6 +23,9 @@ namespace: {{ (first .).Release.Namespace | quote }}
 labels: {{- include "millrace.labels" . | nindent 2 }}
 {{- end }}
 
+{{/* The protocol number of the program that this chart is for. */}}
+{{- define "millrace.protocol" }}2{{ end }}
+
 {{- define "millrace.domain" -}}
 {{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
 {{- end }}

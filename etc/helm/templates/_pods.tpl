@@ -9,7 +9,7 @@
 {{- $placement := pick $v "nodeSelector" "tolerations" "affinity" "topologySpreadConstraints" | deepCopy -}}
 {{- if $v.antiAffinity }}{{ $placement = merge $placement (include "millrace.apart" (list $labels $v.antiAffinity) | fromYaml) }}{{ end -}}
 metadata:
-  labels: {{- merge $labels ($v.podLabels | default dict) | toYaml | nindent 4 }}
+  labels: {{- merge (dict "millrace/protocol" (include "millrace.protocol" $)) $labels ($v.podLabels | default dict) | toYaml | nindent 4 }}
   annotations: {{- toYaml $annotations | nindent 4 }}
 spec:
   {{- /* Links would set variables that begin with MILLRACE_. */}}

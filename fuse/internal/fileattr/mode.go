@@ -71,11 +71,3 @@ func ChangeOf(in *gofuse.SetAttrIn) (c client.AttrChange) {
 	}
 	return c
 }
-
-// KeptACL fails if the leader is of an earlier release, which ignores ACLs.
-func KeptACL(c client.AttrChange, result *client.Entry) gofuse.Status {
-	if c.HasACL() && !result.Attr.KeepsACLs {
-		return gofuse.ENOTSUP
-	}
-	return gofuse.OK
-}

@@ -73,7 +73,7 @@ func (f *file) UseDescriptor(d openfile.Descriptor) {
 }
 
 func (*file) Metadata(context.Context, client.MetadataOptions) (map[string]string, error) {
-	return nil, errs.Unsupported
+	return map[string]string{}, nil
 }
 
 func (f *file) Close() error {

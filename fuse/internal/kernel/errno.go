@@ -49,7 +49,7 @@ func Errno(kind errs.Kind) syscall.Errno {
 		return syscall.EBUSY
 	// The cluster could not answer in the time that the client gave it. EAGAIN
 	// would be truer for some, but means "would block" to programs.
-	case errs.NotLeader, errs.Unavailable, errs.Throttled, errs.Timeout, errs.NotCached:
+	case errs.NotLeader, errs.Unavailable, errs.Throttled, errs.Timeout, errs.NotCached, errs.Incompatible:
 		return syscall.EIO
 	case errs.Corrupt, errs.Internal, errs.Unknown:
 		return syscall.EIO

@@ -164,11 +164,7 @@ func (f *File) testCluster(ctx context.Context, r *Request, wait bool) (*fileloc
 	if h.id == 0 {
 		return nil, nil
 	}
-	at, err := f.t.cluster.Test(ctx, h.lock(filelock.Set{r.Range}), wait)
-	if f.t.isTooOld(err) {
-		return nil, nil
-	}
-	return at, err
+	return f.t.cluster.Test(ctx, h.lock(filelock.Set{r.Range}), wait)
 }
 
 // refusal is why a lock was not granted yet.

@@ -2,7 +2,6 @@ package locktable
 
 import (
 	"context"
-	"log/slog"
 	"math/rand/v2"
 	"slices"
 	"time"
@@ -98,9 +97,6 @@ func (h *holder) publish(ctx context.Context, ranges filelock.Set) (conflict *fi
 		t.mu.Unlock()
 		session, conflict, err = h.send(ctx, ranges)
 	}
-	if t.isTooOld(err) {
-		session, err = h.session, nil
-	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if err == nil {
@@ -148,16 +144,4 @@ func (h *holder) reduce(ranges filelock.Set) {
 	h.file.t.mu.Lock()
 	defer h.file.t.mu.Unlock()
 	h.set(ranges, h.session)
-}
-
-// isTooOld reports whether an error says that the cluster has no locks yet. They then hold within the
-// mount, as before its upgrade.
-func (t *Table) isTooOld(err error) bool {
-	if err == nil || errs.KindOf(err) != errs.Unsupported {
-		return false
-	}
-	t.tooOld.Do(func() {
-		t.log.Warn("file locks hold only within this mount until all masters are upgraded", slog.Any("error", err))
-	})
-	return true
 }

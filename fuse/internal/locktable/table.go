@@ -61,7 +61,6 @@ type Table struct {
 	life      context.Context //nolint:containedctx // of the mount: a change needs its outcome, even if its program is killed
 	cluster   Cluster
 	log       *slog.Logger
-	tooOld    sync.Once
 	unwatched sync.Once
 	inUse     atomic.Int64 // the length of files
 	losses    atomic.Uint64

@@ -317,21 +317,6 @@ func TestQueuedCallsShareOneTimeout(t *testing.T) {
 	})
 }
 
-func TestLocksStayInTheMountWithOldMasters(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		r := newRig(t)
-		r.down = errs.Unsupported
-		r.is(r.tryLock(r.flock(1, exclusive)), nil)
-		r.is(r.tryLock(r.flock(2, shared)), syscall.EAGAIN)
-		if got, err := r.Test(t.Context(), r.fcntl(2, 0, 0, shared)); got != nil || err != nil {
-			t.Errorf("%v is in the way, %v", got, err)
-		}
-		r.is(errors.Join(r.confirm(t.Context()), r.Release(1, r)), nil)
-		r.did("set 1, set 0")
-	})
-}
-
 func TestRangesAreBounded(t *testing.T) {
 	t.Parallel()
 	r := newRig(t)

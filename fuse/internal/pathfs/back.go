@@ -229,10 +229,9 @@ func (b *Back) SetACL(in *gofuse.InHeader, c client.AttrChange) gofuse.Status {
 	} else if c.Mode == nil && !v.Attr.Has(attr.UnsetMode) { // it gets a mode with its default ACL
 		c.Mode = new(p.Mode & fileattr.PermissionBits)
 	}
-	e, status := b.setAttr("setxattr", n, in.Pid, c, client.XattrsAny)
-	if status != gofuse.OK {
-		return status
+	_, status := b.setAttr("setxattr", n, in.Pid, c, client.XattrsAny)
+	if status == gofuse.OK {
+		b.w.dropPathName(n)
 	}
-	b.w.dropPathName(n)
-	return fileattr.KeptACL(c, e)
+	return status
 }

@@ -98,10 +98,7 @@ func (f *FS) headers(ctx context.Context, n *node) (map[string]string, error) {
 		return nil, err
 	}
 	defer file.Close()
-	if all, err := file.Metadata(ctx, client.MetadataOptions{}); errs.KindOf(err) != errs.Unsupported {
-		return all, err
-	}
-	return nil, nil
+	return file.Metadata(ctx, client.MetadataOptions{})
 }
 
 // cachedEntry returns the entry of a node's version, from the masters only if need be.

@@ -1,8 +1,6 @@
 package treefs
 
 import (
-	"errors"
-
 	gofuse "github.com/hanwen/go-fuse/v2/fuse"
 	"golang.org/x/sys/unix"
 
@@ -10,7 +8,6 @@ import (
 	"millrace/client"
 	"millrace/fuse/internal/kernel"
 	"millrace/fuse/internal/openfile"
-	"millrace/internal/errs"
 )
 
 // The calls that change a range without writing it. The leader does that, behind what the draft has committed.
@@ -50,16 +47,14 @@ func (c rangeChange) write(err error) gofuse.Status {
 	return c.failed(c.op, c.n, err)
 }
 
-// commitBy commits the draft, and then has the leader make the next version. It is ENOTSUP if that cannot.
+// commitBy commits the draft, and then has the leader make the next version.
 func (c rangeChange) commitBy(change func(*client.Trees) error) gofuse.Status {
 	n, d := c.n, c.d
 	if status := c.commit(n, byMount); status != gofuse.OK {
 		return status
 	}
 	old := n.version
-	if err := change(c.Leader.Fenced(c.session)); errors.Is(err, errs.Unsupported) {
-		return gofuse.ENOTSUP
-	} else if err != nil {
+	if err := change(c.Leader.Fenced(c.session)); err != nil {
 		return c.failed(c.op, n, err)
 	}
 	n.edited(0, openfile.Anybody)
@@ -92,9 +87,6 @@ func (c rangeChange) reserve(e block.Extent) gofuse.Status {
 		return gofuse.OK
 	}
 	entry, err := c.Leader.Fenced(c.session).Reserve(c.d.Writer, e)
-	if errors.Is(err, errs.Unsupported) {
-		return gofuse.OK
-	}
 	c.did(entry)
 	c.d.reserves = c.d.reserves || err == nil
 	return c.failed(c.op, c.n, err)

@@ -94,7 +94,7 @@ func (t *FS) SetACL(in *gofuse.InHeader, c client.AttrChange) gofuse.Status {
 		return t.status("setxattr", n, err)
 	}
 	t.showPermissions(n, e)
-	return fileattr.KeptACL(c, e)
+	return gofuse.OK
 }
 
 // showPermissions returns the mode of e for the kernel, and remembers the ACLs that go with it. The

@@ -7,8 +7,6 @@ import subprocess
 import sys
 from pathlib import Path
 
-import pytest
-
 import millrace
 
 work, uri, release, program = sys.argv[1:]
@@ -50,9 +48,6 @@ def check_taken_over(fs, data_dir):
 with old_program("running", uri, {}, after="fs.cat_file('/f')") as (data_dir, socket, pickled):
     of_release = millrace.fs.MillraceFileSystem(socket)
     assert of_release.glob("/**/f") == ["/f"]
-    warns = pytest.warns(RuntimeWarning, match="upgraded")
-    with warns if release.startswith("50e7e1a") else contextlib.nullcontext():
-        of_release.invalidate_cache()
     assert millrace.PrivateCache(uri, options={"endpoint": "http://other"}).data_dir != data_dir
     check_taken_over(millrace.local(uri), data_dir)
     check_taken_over(pickle.loads(pickled), data_dir)

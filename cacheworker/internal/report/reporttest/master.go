@@ -71,7 +71,7 @@ func (m *Master) heartbeat(in *api.HeartbeatRequest) (*api.HeartbeatReply, error
 	}
 	out := &api.HeartbeatReply{
 		Registered: m.Known, NeedFull: m.wantFull && !m.inFull, ClusterId: m.Cluster, MasterId: m.ID, Masters: m.Group,
-		Mark: m.Mark, ChecksHistory: m.Mark != nil,
+		Mark: m.Mark,
 	}
 	if m.Known && in.GetMountsVersion() != m.Mounts.GetVersion() {
 		out.Mounts = m.Mounts

@@ -85,22 +85,7 @@ def move(client: Client, path: str, to: str, *, into: bool) -> None:
     directory, and then continues there.
     """
     frame = request("move", path=path, to=posixpath.dirname(to) if into else to, into=into)
-    try:
-        client.pool.change(frame, path)
-    except OSError as e:
-        if e.errno != errno.EOPNOTSUPP or "does not know the op" not in str(e):
-            raise
-        _rename(client, path, to)
-
-
-def _rename(client: Client, path: str, to: str) -> None:
-    """This is all that a gateway of an earlier release can do."""
-    try:
-        client.rename(path, to)
-    except OSError as e:
-        if e.errno == errno.EXDEV:
-            e.strerror = f"{e.strerror}; upgrade the gateway, or use `millrace mv`"
-        raise
+    client.pool.change(frame, path)
 
 
 def check_unbound(client: Client, path: str) -> None:

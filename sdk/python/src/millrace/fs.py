@@ -11,7 +11,6 @@ import io
 import os
 import posixpath
 import shutil
-import warnings
 from collections.abc import Sequence
 from typing import Any
 
@@ -126,13 +125,7 @@ class MillraceFileSystem(AbstractFileSystem):  # type: ignore[misc]
         """Return the path in the namespace. With refresh, expire its cached metadata."""
         path = str(self._path_of(path))
         if refresh:
-            try:
-                self.client.expire(path, recursive=recursive)
-            except OSError as e:
-                if e.errno != errno.EOPNOTSUPP:
-                    raise
-                why = "cached metadata cannot be refreshed until gateway and masters are upgraded"
-                warnings.warn(why, RuntimeWarning, stacklevel=3)
+            self.client.expire(path, recursive=recursive)
         return path
 
     def info(self, path: str, refresh: bool = False, **_: Any) -> Info:
