@@ -1,22 +1,27 @@
 #!/usr/bin/env bash
-# Fails if a Go program that was written against the latest release would not compile any more.
-# Exempt are the packages in internal, bench and test, and methods that were added to the
-# generated interfaces of gRPC. `make test-api` runs it.
+# Fails if a Go program that uses the public API of the latest release would not compile any more.
+# That API is the packages client and block, without the names in apidiff-exempt.txt. `make test-api` runs this.
 set -euo pipefail
 release=$(sed -n 's/.* Release = "\(.*\)"/\1/p' internal/testenv/released.go | tail -n 1)
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
-
-# apidiff names each internal package that it leaves out.
-quietly() { "$@" 2> >(grep -v '^Ignoring internal package' >&2); }
-
 git archive "$release" | tar x -C "$work"
-(cd "$work" && quietly apidiff -m -w released.api millrace)
-quietly apidiff -m -incompatible "$work/released.api" millrace >"$work/changes"
 
-if grep -Ev -e '^- (\./|package millrace/)(bench|test)[/.:]' \
-	-e '^- \./api\.[A-Za-z]+Service(Client|Server)\.[A-Za-z]+: added$' "$work/changes"; then
-	echo "these changes break programs that were written against ${release:0:7}: keep the old names, marked as deprecated" >&2
+# changes PACKAGE prints the incompatible ones, each as "PACKAGE.NAME: what".
+changes() {
+	(cd "$work" && apidiff -allow-internal -w released.api "millrace/$1")
+	apidiff -allow-internal -incompatible "$work/released.api" "millrace/$1" | sed -E "s/^- //; s/^\(\*(\w+)\)/\1/; s,^,${1##*/}.,"
+}
+
+{
+	changes client
+	changes block
+	changes internal/attr | sed -En '/^attr\.(ACL|Attr|Change|Inode)[.:]/p' # client has aliases of these
+} >"$work/changes"
+
+exempt=$(sed 's/#.*//; s/\./\\./g' test/apidiff-exempt.txt | xargs -d '\n' | tr -s ' ' '|' | sed 's/^|//; s/|$//')
+if grep -Ev "^client\.($exempt)[.:,]" "$work/changes"; then
+	echo "these changes break programs that were written against ${release:0:8}" >&2
 	exit 1
 fi
-echo "the Go API is compatible with ${release:0:7}"
+echo "the Go API is compatible with ${release:0:8}"
