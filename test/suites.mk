@@ -6,10 +6,9 @@ SUITE ?= gate
 TEST_FLAGS ?=
 TEST_TIMEOUT ?= $(if $(filter gate,$(SUITE)),20m,2h)
 
-# How many packages run at a time, and how many tests of each. Tests often wait, and the long
-# ones mostly do.
+# How many packages run at a time, and how many tests of each. Tests often wait. With more, a
+# process may wait for a processor for longer than its peers' timeouts.
 TEST_JOBS := $(shell echo $$((2 * $$(nproc))))
-TEST_PARALLEL = $(shell echo $$(($(TEST_JOBS) * $(if $(and $(filter full,$(SUITE)),$(if $(RACE),,plain)),2,1))))
 
 TEST_WRAPPERS := -toolexec $(CURDIR)/test/link.sh -exec $(CURDIR)/test/exec.sh
 
@@ -120,7 +119,7 @@ bin/race/millrace:
 test-go: $(PROGRAM) bin/millrace $(TOOLS)/versitygw $(PYTHON_ENV)
 	$(GO) build -o bin/testsum ./internal/testsum
 	$(if $(RACE),CGO_ENABLED=1) MILLRACE_PYTHON=$(if $(HAVE_PYTHON),$(TOOLS)/python/bin/python) $(call in-suite,$($(SUITE).target)) \
-		bin/testsum -plain $(CURDIR)/bin/millrace $($(SUITE).go) $(if $(RACE),-race) -vet=off $(TEST_WRAPPERS) -p $(TEST_JOBS) -parallel $(TEST_PARALLEL) -timeout $(TEST_TIMEOUT) $(TEST_FLAGS)
+		bin/testsum -plain $(CURDIR)/bin/millrace $($(SUITE).go) $(if $(RACE),-race) -vet=off $(TEST_WRAPPERS) -p $(TEST_JOBS) -parallel $(TEST_JOBS) -timeout $(TEST_TIMEOUT) $(TEST_FLAGS)
 
 # $(call pytest,INTERPRETER,ARGUMENTS). Status 5 says that PYTEST_FLAGS selects nothing there.
 pytest = PYTEST_DISABLE_PLUGIN_AUTOLOAD=1 PYTHONPATH=$(CURDIR)/bin/python:$(CURDIR)/sdk/python/tests $(call in-suite,test-python SUITE=$(SUITE)) \

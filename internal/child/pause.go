@@ -4,7 +4,9 @@ import (
 	"bytes"
 	"context"
 	"fmt"
+	"os"
 	"path/filepath"
+	"strconv"
 	"syscall"
 	"time"
 
@@ -28,11 +30,24 @@ func Pause(pid int) error {
 	ctx, cancel := context.WithTimeout(context.Background(), pauseTimeout)
 	defer cancel()
 	for began := time.Now(); !stopped(pid, time.Since(began) > syscallTimeout); {
+		if time.Since(began) > syscallTimeout {
+			stopEachThread(pid)
+		}
 		if wait.For(ctx, time.Millisecond) != nil {
 			return fmt.Errorf("process %d still runs %v after SIGSTOP", pid, pauseTimeout)
 		}
 	}
 	return nil
+}
+
+// stopEachThread is for a process whose signal was given to a thread in such a system call, and so stops none.
+func stopEachThread(pid int) {
+	threads, _ := os.ReadDir(fmt.Sprintf("/proc/%d/task", pid))
+	for _, thread := range threads {
+		if tid, err := strconv.Atoi(thread.Name()); err == nil {
+			_ = syscall.Tgkill(pid, tid, syscall.SIGSTOP) // it may have ended
+		}
+	}
 }
 
 // stopped reports whether every thread of a process is stopped or has ended. With orBlocked, some

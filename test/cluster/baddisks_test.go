@@ -20,6 +20,12 @@ import (
 // startOnMasterDisks gives each master a disk of its own.
 func startOnMasterDisks(t *testing.T, masters int) (*replicated, map[*Process]*disk.Image) {
 	t.Helper()
+	n, images := prepareMasterDisks(t, masters)
+	return n.begin(t).replicated(), images
+}
+
+func prepareMasterDisks(t *testing.T, masters int) (*native, map[*Process]*disk.Image) {
+	t.Helper()
 	testenv.Require(t, testenv.Mounts)
 	n, images := prepareNative(t, masters, 1, nil), map[*Process]*disk.Image{}
 	for _, p := range n.Masters() {
@@ -27,7 +33,7 @@ func startOnMasterDisks(t *testing.T, masters int) (*replicated, map[*Process]*d
 		must.OK(t, err)
 		images[p] = image
 	}
-	return n.begin(t).replicated(), images
+	return n, images
 }
 
 func awaitDirectoryUp(t *testing.T, master *Process, want float64) {
@@ -90,12 +96,15 @@ func fillNearly(t *testing.T, dir string) {
 // A disk that is nearly full is better than a full one. Root cannot use all blocks that ext4 calls free.
 func TestLeadersDiskFills(t *testing.T) {
 	t.Parallel()
-	r, images := startOnMasterDisks(t, 3)
+	n, images := prepareMasterDisks(t, 3)
+	must.OK(t, n.Start(bounded(t)))
+	r := n.replicated()
 	old := r.leader(t)
 	for _, p := range r.Followers(old) {
 		fillNearly(t, images[p].Dir)
 		awaitDirectoryUp(t, p, 0)
 	}
+	n.bind(t, "/scratch") // from now on the masters want a write-ahead log
 	free, err := images[old].Fill()
 	must.OK(t, err)
 	must.OK(t, harness.Until(bounded(t), func() error {
@@ -106,8 +115,10 @@ func TestLeadersDiskFills(t *testing.T) {
 	}))
 	r.awaitComplaint(t, "disk of master "+old.Name, old.DataDir()+" is full", "is nearly full")
 	r.put(t, r.on(t, 0), "/scratch/file", 1000)
-	if _, err := os.Stat(filepath.Join(r.leader(t).DataDir(), "raft.wal")); !errors.Is(err, os.ErrNotExist) {
-		t.Errorf("the write-ahead log has taken the last free space: %v", err)
+	for _, p := range r.Followers(old) {
+		if _, err := os.Stat(filepath.Join(p.DataDir(), "raft.wal")); !errors.Is(err, os.ErrNotExist) {
+			t.Errorf("the write-ahead log has taken the last free space of %s: %v", p.Name, err)
+		}
 	}
 	must.OK(t, free())
 	awaitDirectoryUp(t, old, 1)

@@ -141,12 +141,13 @@ func (s *site) needsNoLookup(what string, run func()) {
 	})
 }
 
-// awaitInline writes until the mount has its sessions, and its worker may commit bytes inline.
-func (s *site) awaitInline() {
+// awaitInline writes until the mount has its sessions, and its worker may commit bytes inline: it then syncs no segment.
+func (s tracedSite) awaitInline() {
 	s.t.Helper()
 	must.Eventually(s.t, "a small file is inline", func() bool {
+		before := s.spent()
 		s.put("first", "text")
-		return strings.Contains(s.up.run("stat", "/"+s.dir+"/first"), "on the masters")
+		return s.spent()[otherSyncs] == before[otherSyncs]
 	})
 }
 

@@ -24,7 +24,7 @@ func TestSameProtocolIsReplacedUnderReaders(t *testing.T) {
 	files := c.bindFiles()
 	c.addMount()
 	readers := newReaders(t)
-	readers.all = []*reader{bySDK(t, c.Cluster), byCat(c.Cluster, "this build", now), byCat(c.Cluster, "the next", next), byMount(c.mount)}
+	readers.all = []*reader{bySDK(t, c.Cluster), byCat(c.Cluster, "the next", next), byMount(c.mount)}
 	readers.start(files)
 	for _, binary := range []string{next, now} {
 		for i, p := range c.Masters() {

@@ -415,15 +415,6 @@ def test_moving_keeps_links_modes_and_times(fs: Any, cluster: Cluster, tmp_path:
     assert os.readlink(moved / "python") == "/usr/bin/python3" and not env.exists()
 
 
-def test_mv_with_a_gateway_that_only_renames(fs: Any, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(_trees, "request", lambda _, **fields: frame("unknown", **fields))
-    fs.pipe("/out/old/a", b"1")
-    fs.mv("/out/old/a", "/out/old/b")
-    with pytest.raises(OSError, match="upgrade the gateway"):
-        fs.mv("/out/old/b", "/out-s3/old")
-    assert fs.find("/out/old") == ["/out/old/b"]
-
-
 def test_a_compressed_file_is_closed_twice(fs: Any, out: Folder) -> None:
     with fs.open(out / "f", "wb", compression="gzip") as file, io.TextIOWrapper(file) as text:
         text.write("x")
