@@ -109,7 +109,6 @@ func (m *instance) prepareToLead() {
 	m.editor.TakeOver(mounts.WritablePaths(m.store.State()))
 	m.invalidations.TakeOver()
 	m.native.TakeOver()
-	m.announcements.BeginTerm(m.clock.Now())
 	m.members.BeganToLead()
 }
 

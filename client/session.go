@@ -24,9 +24,7 @@ type openInodes struct {
 
 func newTrees(c *Client) *Trees {
 	call := func(ctx context.Context, attempt session.Attempt) error {
-		return c.masters.Call(ctx, "change", "", func(ctx context.Context, cc *grpc.ClientConn) error {
-			return attempt(ctx, cc)
-		})
+		return c.masters.Call(ctx, "change", "", attempt)
 	}
 	acquire := func(ctx context.Context, cc *grpc.ClientConn) (uint64, error) {
 		reply, err := api.NewSessionServiceClient(cc).Acquire(ctx, &api.AcquireRequest{Name: []byte(c.cfg.Name)})

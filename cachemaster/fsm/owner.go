@@ -10,9 +10,6 @@ import (
 // the audit log, and any name without a slash for other callers. It is empty if not known.
 type Owner string
 
-// Authenticated reports whether the owner had a certificate or a token.
-func (o Owner) Authenticated() bool { return strings.Contains(string(o), "/") }
-
 // Grantee returns the name whose grants say what the owner may load. ok is false for an
 // owner that needs no grant.
 func (o Owner) Grantee() (name string, ok bool) {

@@ -42,7 +42,7 @@ func (s *Service) mastersSecurity() []*api.MemberSecurity {
 func (s *Service) SecurityStatus() []*api.MemberSecurity {
 	all := s.mastersSecurity()
 	for _, w := range s.Members.Live() {
-		_, told := s.Members.Announced(w.ID)
+		told := s.Members.SecurityOf(w.ID)
 		all = append(all, securityOf("worker "+w.ID, told))
 	}
 	if !slices.ContainsFunc(all, func(s *api.MemberSecurity) bool { return s.GetMode() != security.Off }) {

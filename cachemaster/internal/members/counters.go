@@ -32,7 +32,7 @@ func (m *Table) Counters() *api.Counters {
 // AddCounters adds c to sum, whose map of requests is not nil.
 func AddCounters(sum, c *api.Counters) {
 	sum.BytesServed += c.GetBytesServed()
-	sum.UfsBytesForReads = sum.GetUfsBytesForReads() + c.GetUfsBytesForReads()
+	sum.UfsBytesForReads += c.GetUfsBytesForReads()
 	sum.UfsBytesRead += c.GetUfsBytesRead()
 	sum.UfsListBytes += c.GetUfsListBytes()
 	for op, n := range c.GetUfsRequests() {

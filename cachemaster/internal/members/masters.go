@@ -28,7 +28,6 @@ type Announcements struct {
 
 	mu    sync.Mutex
 	heard map[string]announcement
-	since time.Time // when this master began to lead
 }
 
 type announcement struct {
@@ -64,20 +63,6 @@ func (a *Announcements) Recent(id string) (*api.AnnounceRequest, bool) {
 		return nil, false
 	}
 	return h.AnnounceRequest, true
-}
-
-// BeginTerm notes that this master begins to lead.
-func (a *Announcements) BeginTerm(at time.Time) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	a.since = at
-}
-
-// Complete reports whether every member that is up has had the time to announce itself.
-func (a *Announcements) Complete() bool {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	return a.now().Sub(a.since) >= SilentAfter
 }
 
 // Forget forgets a master: what it said before does not hold any more.

@@ -106,12 +106,11 @@ func (m *Table) inState(states ...string) (list []Worker) {
 	return list
 }
 
-// Announced returns what a registered worker last said of its build and its security.
-func (m *Table) Announced(id string) (*api.Build, *api.MemberSecurity) {
+// SecurityOf returns what a registered worker last said of its security.
+func (m *Table) SecurityOf(id string) *api.MemberSecurity {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	w := m.of(id)
-	return w.build, w.security
+	return m.of(id).security
 }
 
 // LiveAddresses returns the addresses of a worker whose last heartbeat came a moment
