@@ -80,7 +80,7 @@ func (m *instance) run(ctx context.Context, ending func(error)) (err error) {
 	// The stop order: hand over leadership, stop RPC, scheduler, Raft, bbolt.
 	if m.raft.Running() {
 		m.dirTimes.PrepareHandOver(background)
-		m.node.HandOver()
+		m.node.HandOver(background)
 	}
 	m.raft.Stop()
 	server.Stop(m.cfg.StopTimeout.Std())

@@ -15,5 +15,9 @@
 //     No node starts without it then.
 //   - Only nodes of one protocol number and one generation connect to each other (see Origin).
 //   - A vote or an acknowledgement counts only for the node that gave it, whatever its address (transport.go).
+//   - Only the library's main loop changes the term and the role (inbox.go).
+//   - The entries that a log has up to its snapshot are committed ones (inbox.go).
+//   - A leader is verified by a majority of the voters, with requests that were sent after the call (leadership.go).
+//   - Neither a failed transfer of the leadership nor a stalled snapshot holds up writes or elections beyond a timeout.
 //   - A "not leader" error is returned only for a change that will never be committed.
 package consensus

@@ -35,6 +35,7 @@ type raftLog struct {
 	failure  error // set before failed is closed
 
 	entries, bytes atomic.Uint64 // that StoreLogs was given
+	term           atomic.Uint64 // the current one; it rises before the library acts on it
 }
 
 var (
@@ -183,6 +184,9 @@ const (
 // It may go without, until the master has ended: no vote and no entry of that term
 // is kept either, so that nobody was promised anything.
 func (l *raftLog) SetUint64(key []byte, value uint64) error {
+	if string(key) == termKey {
+		l.term.Store(value)
+	}
 	err := l.Set(key, binary.BigEndian.AppendUint64(nil, value))
 	if err != nil && string(key) == termKey && l.Err() != nil {
 		return nil //nolint:nilerr // the master is told by Failed

@@ -18,6 +18,7 @@ import (
 	"github.com/google/renameio/v2"
 	"github.com/hashicorp/raft"
 	"github.com/oklog/ulid/v2"
+	"golang.org/x/sync/semaphore"
 
 	"millrace/cachemaster/internal/await"
 	"millrace/internal/diskprobe"
@@ -93,7 +94,8 @@ type Node struct {
 	suspensions chan struct{}
 	allocating  sync.Mutex // see diskFull
 
-	changing sync.Mutex // for a change of the members, so that a new address brings no removed one back
+	writes   *semaphore.Weighted // each Apply holds one, and a transfer of the leadership all
+	changing sync.Mutex          // for a change of the members, so that a new address brings no removed one back
 
 	verifyMu sync.Mutex
 	next     *verification // not begun yet
@@ -103,7 +105,7 @@ type Node struct {
 
 // New returns a node that has not touched the disk yet.
 func New(cfg Config, deps Deps) *Node {
-	n := &Node{cfg: cfg, deps: deps, suspensions: make(chan struct{}, 1)}
+	n := &Node{cfg: cfg, deps: deps, suspensions: make(chan struct{}, 1), writes: semaphore.NewWeighted(allWrites)}
 	n.disk = n.newMonitor()
 	n.Locate(Locations{})
 	return n
@@ -183,15 +185,12 @@ func (n *Node) Start(voters []raft.Server) (err error) {
 	if _, err := n.snaps.restoreAfter(n.deps.Applied(), n.deps.FSM); err != nil {
 		return err
 	}
+	in, err := newInbox(n.conf.LocalID, n.logDB, n.snaps)
+	if err != nil {
+		return fmt.Errorf("match the Raft log with its snapshot: %w", err)
+	}
+	n.trans = n.newTransport(in)
 	log := liveLog{checkedLog: n.logDB.checked(), node: n}
-	n.trans = &transport{self: n.conf.LocalID, locations: &n.locations}
-	n.trans.NetworkTransport = raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
-		Stream: n.conns, MaxPool: raftPool, Timeout: raftTimeout, Logger: n.conf.Logger,
-		// No pipelines: in one whose follower turned away, the library's sender
-		// may wait for ever, and the end of Raft for the sender. A message
-		// carries many entries anyway.
-		MaxRPCsInFlight: 1,
-	})
 	if len(voters) > 0 {
 		group := raft.Configuration{Servers: voters}
 		if err := raft.BootstrapCluster(n.conf, log, n.logDB, n.snaps, n.trans, group); err != nil {
@@ -260,11 +259,7 @@ func (n *Node) standAtOnce(address string) {
 	if !n.Alone() {
 		return
 	}
-	request := &raft.TimeoutNowRequest{
-		ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(n.id), Addr: []byte(address),
-	}
-	err := n.trans.TimeoutNow(raft.ServerID(n.id), raft.ServerAddress(address), request, &raft.TimeoutNowResponse{})
-	if err != nil {
+	if err := n.trans.standNow(raft.Server{ID: raft.ServerID(n.id), Address: raft.ServerAddress(address)}); err != nil {
 		n.deps.Log.Debug("the only master waits before it stands for election", "error", err)
 	}
 	// Its connection to itself is not needed any more.
@@ -305,9 +300,15 @@ func (n *Node) Apply(ctx context.Context, command []byte) (any, error) {
 	if err := n.disk.Err(); err != nil {
 		return nil, errs.E(errs.Unavailable, "commit on master", n.id, errors.New(err.Error()))
 	}
+	if err := n.writes.Acquire(ctx, 1); err != nil {
+		return nil, errs.Wrap(err, "commit", "")
+	}
 	f := n.raft.Apply(command, n.cfg.ApplyTimeout)
 	done := make(chan error, 1)
-	n.wg.Go(func() { done <- f.Error() })
+	n.wg.Go(func() {
+		defer n.writes.Release(1)
+		done <- f.Error()
+	})
 	select {
 	case err := <-done:
 		if err != nil {
@@ -322,8 +323,7 @@ func (n *Node) Apply(ctx context.Context, command []byte) (any, error) {
 // translate gives Raft's errors their kinds.
 func (n *Node) translate(err error, op string) error {
 	switch {
-	case errors.Is(err, raft.ErrNotLeader), errors.Is(err, raft.ErrLeadershipLost),
-		errors.Is(err, raft.ErrLeadershipTransferInProgress):
+	case errors.Is(err, raft.ErrNotLeader), errors.Is(err, raft.ErrLeadershipLost):
 		return n.NotLeader()
 	case errors.Is(err, raft.ErrRaftShutdown), errors.Is(err, raft.ErrAbortedByRestore):
 		return errs.E(errs.Unavailable, op, "", err)
@@ -356,57 +356,6 @@ func (n *Node) NotLeader() error {
 	return &rpcerr.NotLeader{Leader: n.deps.AddressOf(id)}
 }
 
-// verification is one round of asking a majority whether this master leads.
-type verification struct {
-	done chan struct{}
-	err  error // set before done is closed
-}
-
-// Verify returns nil if this master led at some moment after the call began.
-// Calls that come while a round is under way share the next one.
-func (n *Node) Verify(ctx context.Context) error {
-	if n.Alone() {
-		if n.raft.State() != raft.Leader {
-			return n.NotLeader()
-		}
-		return nil
-	}
-	n.verifyMu.Lock()
-	if n.next == nil {
-		n.next = &verification{done: make(chan struct{})}
-	}
-	v := n.next
-	if !n.verifier {
-		n.verifier = true
-		n.wg.Go(n.runVerifications)
-	}
-	n.verifyMu.Unlock()
-	select {
-	case <-v.done:
-		return v.err
-	case <-ctx.Done():
-		return errs.Wrap(ctx.Err(), "verify leadership", "")
-	}
-}
-
-func (n *Node) runVerifications() {
-	for {
-		n.verifyMu.Lock()
-		v := n.next
-		n.next = nil
-		if v == nil {
-			n.verifier = false
-			n.verifyMu.Unlock()
-			return
-		}
-		n.verifyMu.Unlock()
-		if err := n.raft.VerifyLeader().Error(); err != nil {
-			v.err = n.translate(err, "verify leadership")
-		}
-		close(v.done)
-	}
-}
-
 // LeaderID returns the ID of the leader, or "".
 func (n *Node) LeaderID() string {
 	if n.suspended.Load() {
@@ -431,19 +380,6 @@ func (n *Node) CatchUp() error {
 		return n.translate(err, "wait for the log")
 	}
 	return nil
-}
-
-// HandOver gives the leadership to another voter, if there is one.
-func (n *Node) HandOver() {
-	if n.raft == nil || n.LeaderID() != n.id {
-		return
-	}
-	if servers, _, err := n.Servers(); err != nil || len(servers) < 2 {
-		return
-	}
-	if err := n.raft.LeadershipTransfer().Error(); err != nil {
-		n.deps.Log.Warn("leadership was not handed over", "error", err)
-	}
 }
 
 // Disconnect closes all connections to other nodes, and refuses new ones.

@@ -35,27 +35,22 @@ func (n *Node) Member(id string) (s raft.Server, ok bool, err error) {
 // then, not even where the change that made it so is not committed: a group
 // changes by one voter at a time, and one of two needs the vote of this one.
 func (n *Node) Alone() bool {
-	servers, _, err := n.Servers()
-	if err != nil {
-		return false
-	}
-	voters, own := 0, false
-	for _, s := range servers {
-		if s.Suffrage == raft.Voter {
-			voters++
-			own = own || string(s.ID) == n.id
-		}
-	}
-	return voters == 1 && own
+	voters := n.voters()
+	return len(voters) == 1 && string(voters[0].ID) == n.id
+}
+
+// voters returns those of the newest configuration; none if that is not known.
+func (n *Node) voters() []raft.Server {
+	servers, _, _ := n.Servers()
+	return slices.DeleteFunc(slices.Clone(servers), func(s raft.Server) bool { return s.Suffrage != raft.Voter })
 }
 
 // Majority returns how many masters have synced an entry when it is committed; 0 if that is not known.
 func (n *Node) Majority() int {
-	servers, _, err := n.Servers()
-	if err != nil {
-		return 0
+	if voters := len(n.voters()); voters > 0 {
+		return voters/2 + 1
 	}
-	return len(slices.DeleteFunc(slices.Clone(servers), func(s raft.Server) bool { return s.Suffrage != raft.Voter }))/2 + 1
+	return 0
 }
 
 // Readdress stores the address that a member has now. Only the leader can. Raft allows no address
@@ -126,23 +121,12 @@ func (n *Node) Remove(id string) error {
 	return n.changed(n.raft.RemoveServer(raft.ServerID(id), 0, n.cfg.ApplyTimeout).Error(), "remove master", id)
 }
 
-// Transfer makes another voter lead. It is errs.Unavailable if that one did not
-// take over in time.
-func (n *Node) Transfer(s raft.Server) error {
-	const op = "transfer leadership to"
-	err := n.changed(n.raft.LeadershipTransferToServer(s.ID, s.Address).Error(), op, string(s.ID))
-	if err != nil && errs.KindOf(err) == errs.Unknown {
-		return errs.E(errs.Unavailable, op, string(s.ID), err)
-	}
-	return err
-}
-
 // changed says what became of a change of the group.
 func (n *Node) changed(err error, op, id string) error {
 	switch {
 	case err == nil:
 		return nil
-	case errors.Is(err, raft.ErrEnqueueTimeout), errors.Is(err, raft.ErrLeadershipTransferInProgress):
+	case errors.Is(err, raft.ErrEnqueueTimeout):
 		return errs.E(errs.Unavailable, op, id, fmt.Errorf("the group is changing already: %w", err))
 	}
 	return errs.Wrap(n.uncommitted(err, op), op, id)

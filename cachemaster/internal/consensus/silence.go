@@ -44,13 +44,9 @@ func (n *Node) detectSilence(ctx context.Context, c await.Clock) {
 
 // turn returns how many others detect the leader's silence before this master.
 func (n *Node) turn(leader string) int {
-	servers, _, err := n.Servers()
-	if err != nil {
-		return 0
-	}
 	var ids []string
-	for _, s := range servers {
-		if s.Suffrage == raft.Voter && string(s.ID) != leader {
+	for _, s := range n.voters() {
+		if string(s.ID) != leader {
 			ids = append(ids, string(s.ID))
 		}
 	}

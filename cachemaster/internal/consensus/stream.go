@@ -28,6 +28,7 @@ type streamLayer struct {
 	net.Listener
 	advertise net.Addr
 	security  security.Transport
+	dial      func(ctx context.Context, network, address string) (net.Conn, error)
 	// generation is that of the group. Connections of another one are refused.
 	generation atomic.Uint64
 
@@ -39,14 +40,19 @@ type streamLayer struct {
 var _ raft.StreamLayer = (*streamLayer)(nil)
 
 func newStreamLayer(l net.Listener, advertise net.Addr, s security.Transport) *streamLayer {
-	return &streamLayer{Listener: fairshare.Listener(l, maxRaftConnections), advertise: advertise, security: s, conns: make(map[*streamConn]struct{})}
+	return &streamLayer{
+		Listener: fairshare.Listener(l, maxRaftConnections), advertise: advertise,
+		security: s, dial: s.Dial, conns: make(map[*streamConn]struct{}),
+	}
 }
 
 // streamConn is one connection that a streamLayer knows.
 type streamConn struct {
 	net.Conn
-	layer   *streamLayer
-	awaited []byte // the greeting, if the other side has yet to send it
+	layer     *streamLayer
+	accepted  bool
+	awaited   []byte // the greeting, if the other side has yet to send it
+	receiving bool   // a request has begun to arrive, and is not answered yet
 }
 
 // A connection begins with greetingMark, the protocol number (u16) and the generation (u64). No message
@@ -57,7 +63,8 @@ func (s *streamLayer) greeting() []byte {
 	return binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint16([]byte{greetingMark}, protocol.Number), s.generation.Load())
 }
 
-// Read reads what follows the greeting.
+// Read reads what follows the greeting. A connection may be idle between requests, but not within one: the
+// library's main loop reads a snapshot, and takes part in no election meanwhile.
 func (c *streamConn) Read(p []byte) (int, error) {
 	if c.awaited != nil {
 		if err := c.readGreeting(); err != nil {
@@ -65,7 +72,24 @@ func (c *streamConn) Read(p []byte) (int, error) {
 		}
 		c.awaited = nil
 	}
-	return c.Conn.Read(p)
+	if c.receiving {
+		_ = c.SetReadDeadline(time.Now().Add(raftTimeout)) // if the connection is closed, Read says so
+	}
+	n, err := c.Conn.Read(p)
+	if c.receiving && err != nil {
+		_ = c.Close() // or the library would wait once more, to discard the rest
+	}
+	c.receiving = c.accepted
+	return n, err
+}
+
+// Write sends a request or an answer.
+func (c *streamConn) Write(p []byte) (int, error) {
+	if c.receiving {
+		c.receiving = false
+		_ = c.SetReadDeadline(time.Time{}) // if the connection is closed, Write says so
+	}
+	return c.Conn.Write(p)
 }
 
 func (c *streamConn) readGreeting() error {
@@ -107,7 +131,7 @@ func (s *streamLayer) Accept() (net.Conn, error) {
 func (s *streamLayer) Dial(address raft.ServerAddress, timeout time.Duration) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
-	c, err := s.security.Dial(ctx, "tcp", string(address))
+	c, err := s.dial(ctx, "tcp", string(address))
 	if err != nil {
 		return nil, err
 	}
@@ -123,7 +147,7 @@ func (s *streamLayer) enter(c net.Conn, awaited []byte) (net.Conn, error) {
 	if s.closed || s.refusing {
 		return nil, errors.Join(net.ErrClosed, c.Close())
 	}
-	sc := &streamConn{Conn: c, layer: s, awaited: awaited}
+	sc := &streamConn{Conn: c, layer: s, accepted: awaited != nil, awaited: awaited}
 	s.conns[sc] = struct{}{}
 	return sc, nil
 }

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"io"
 	"slices"
+	"sync"
 	"sync/atomic"
 
 	"github.com/hashicorp/raft"
@@ -31,7 +32,42 @@ type transport struct {
 
 	self      raft.ServerID
 	locations *atomic.Pointer[Locations]
+	acks      *acks
+	inbox     *inbox
+	stopInbox func()
 }
+
+// newTransport begins to accept connections. Close must be called.
+func (n *Node) newTransport(in *inbox) *transport {
+	t := &transport{self: n.conf.LocalID, locations: &n.locations, acks: newAcks(), inbox: in}
+	t.NetworkTransport = raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
+		Stream: n.conns, MaxPool: raftPool, Timeout: raftTimeout, Logger: n.conf.Logger,
+		// No pipelines: in one whose follower turned away, the library's sender
+		// may wait for ever, and the end of Raft for the sender. A message
+		// carries many entries anyway.
+		MaxRPCsInFlight: 1,
+	})
+	t.NetworkTransport.SetHeartbeatHandler(t.inbox.takeHeartbeat)
+	var running sync.WaitGroup
+	running.Go(func() { t.inbox.run(t.NetworkTransport.Consumer(), n.deps.Log) })
+	t.stopInbox = sync.OnceFunc(func() {
+		close(t.inbox.stop)
+		running.Wait()
+	})
+	return t
+}
+
+// Close implements raft.WithClose.
+func (t *transport) Close() error {
+	t.stopInbox()
+	return t.NetworkTransport.Close()
+}
+
+// Consumer implements raft.Transport.
+func (t *transport) Consumer() <-chan raft.RPC { return t.inbox.requests }
+
+// SetHeartbeatHandler implements raft.Transport. The library's handler is not used: see inbox.
+func (*transport) SetHeartbeatHandler(func(raft.RPC)) {}
 
 // EncodePeer implements raft.Transport. A node remembers by it whom it has voted for, so it must differ
 // between two that have had one address. Nobody dials it.
@@ -41,7 +77,16 @@ func (*transport) EncodePeer(id raft.ServerID, address raft.ServerAddress) []byt
 
 // AppendEntries implements raft.Transport.
 func (t *transport) AppendEntries(id raft.ServerID, stored raft.ServerAddress, in *raft.AppendEntriesRequest, out *raft.AppendEntriesResponse) error {
-	return t.call(id, stored, out, func(to raft.ServerAddress) error { return t.NetworkTransport.AppendEntries(id, to, in, out) })
+	// A follower commits up to the end of its own log, but this request proves only this much of it to be right.
+	last := in.PrevLogEntry + uint64(len(in.Entries))
+	in.LeaderCommitIndex = min(in.LeaderCommitIndex, last)
+	got := ack{term: in.Term, request: t.acks.sent.Add(1)}
+	err := t.call(id, stored, out, func(to raft.ServerAddress) error { return t.NetworkTransport.AppendEntries(id, to, in, out) })
+	if err == nil && out.Success {
+		got.index = last
+		t.acks.add(id, got)
+	}
+	return err
 }
 
 // RequestVote implements raft.Transport.
@@ -62,6 +107,12 @@ func (t *transport) InstallSnapshot(id raft.ServerID, stored raft.ServerAddress,
 // TimeoutNow implements raft.Transport.
 func (t *transport) TimeoutNow(id raft.ServerID, stored raft.ServerAddress, in *raft.TimeoutNowRequest, out *raft.TimeoutNowResponse) error {
 	return t.call(id, stored, out, func(to raft.ServerAddress) error { return t.NetworkTransport.TimeoutNow(id, to, in, out) })
+}
+
+// standNow makes a voter stand for election at once.
+func (t *transport) standNow(s raft.Server) error {
+	request := &raft.TimeoutNowRequest{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(t.self), Addr: t.EncodePeer(t.self, t.LocalAddr())}
+	return t.TimeoutNow(s.ID, s.Address, request, &raft.TimeoutNowResponse{})
 }
 
 func (t *transport) call(id raft.ServerID, stored raft.ServerAddress, answer raft.WithRPCHeader, send func(raft.ServerAddress) error) error {

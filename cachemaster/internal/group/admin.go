@@ -221,7 +221,7 @@ func (s *Service) RemoveMaster(ctx context.Context, r *api.RemoveMasterRequest) 
 		}
 		if id == s.Node.ID() {
 			s.PrepareHandOver(ctx)
-			s.Node.HandOver()
+			s.Node.HandOver(ctx)
 			return nil, s.Node.NotLeader()
 		}
 		if err := s.Node.Remove(id); err != nil {
@@ -309,7 +309,7 @@ func (s *Service) TransferLeadership(ctx context.Context, r *api.TransferLeaders
 		return nil, err
 	}
 	s.PrepareHandOver(ctx)
-	if err := s.Node.Transfer(v); err != nil && !errors.As(err, new(*rpcerr.NotLeader)) {
+	if err := s.Node.Transfer(ctx, v); err != nil && !errors.As(err, new(*rpcerr.NotLeader)) {
 		return nil, err
 	}
 	return &api.TransferLeadershipReply{}, nil

@@ -24,7 +24,7 @@ func (s *Service) leaveBadDisk(ctx context.Context) bool {
 		return false
 	}
 	s.PrepareHandOver(ctx)
-	err = s.Node.Transfer(v)
+	err = s.Node.Transfer(ctx, v)
 	s.Log.WarnContext(ctx, "another master is to lead", "master", string(v.ID), "reason", fault, "error", err)
 	return true
 }

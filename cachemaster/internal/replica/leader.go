@@ -65,8 +65,7 @@ func (r *Replica) beginTerm(ctx context.Context, l Leader) (stop func()) {
 }
 
 // establish makes an elected master ready to serve. It retries until the term ends, since a leader that
-// cannot serve blocks the others. errs.NotLeader does not mean that the term has ended: it is also the
-// answer during a transfer of the leadership, which may fail.
+// cannot serve blocks the others.
 func (r *Replica) establish(ctx context.Context) error {
 	for {
 		err := r.tryEstablish(ctx)

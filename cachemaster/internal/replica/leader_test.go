@@ -7,7 +7,6 @@ import (
 	"net"
 	"path/filepath"
 	"sync"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -16,7 +15,6 @@ import (
 	"millrace/cachemaster/fsm"
 	"millrace/cachemaster/internal/await"
 	"millrace/cachemaster/internal/consensus"
-	"millrace/internal/errs"
 	"millrace/internal/must"
 )
 
@@ -55,15 +53,11 @@ func TestTermThatBeginsDuringAFailingTransferIsServed(t *testing.T) {
 	t.Cleanup(running.Wait)
 	silent := listen(t).Addr().String()
 	must.OK(t, r.Node.AddNonvoter("silent", silent))
-	var begun atomic.Bool
 	running.Go(func() {
-		for !begun.Load() && t.Context().Err() == nil {
-			_ = r.Node.Transfer(raft.Server{ID: "silent", Address: raft.ServerAddress(silent)}) // it times out
+		for t.Context().Err() == nil {
+			_ = r.Node.Transfer(t.Context(), raft.Server{ID: "silent", Address: raft.ServerAddress(silent)}) // it times out
 		}
 	})
-	must.Eventually(t, "the transfer", func() bool { return errors.Is(r.Node.CatchUp(), errs.NotLeader) })
-	begun.Store(true)
-
 	running.Go(func() { r.Run(t.Context(), Leader{Prepare: func() {}, Serve: func(context.Context) {}}) })
 	must.Eventually(t, "the master to serve", r.Leading)
 }
