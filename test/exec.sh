@@ -7,6 +7,8 @@ export GOGC=400
 unset AWS_CA_BUNDLE
 # After any event Go's runtime would wake every 20 µs, in each of dozens of processes.
 { echo 1000000 >/proc/self/timerslack_ns; } 2>/dev/null
+# A process that wakes waits for its turn, which saves a third of the context switches.
+chrt --batch --pid 0 $$ 2>/dev/null
 
 # Otherwise a test that makes a mount namespace would keep the mounts of other packages alive in it.
 unshare --mount true 2>/dev/null && exec unshare --mount "$@"

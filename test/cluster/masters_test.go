@@ -4,6 +4,8 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"slices"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -24,10 +26,19 @@ func stores(t *testing.T) [2]string {
 func TestReadsNeedNoMaster(t *testing.T) {
 	t.Parallel()
 	c := start(t, 3, 2, nil)
-	files := c.source(t, 8, 300<<10, "ttl=1h")
+	files := c.source(t, 9, 300<<10, "ttl=1h")
 	cl, err := c.Client(t.Context(), func(cfg *client.Config) { cfg.ShortCircuit = false })
 	must.OK(t, err)
 	t.Cleanup(func() { _ = cl.Close() })
+	// The invalidation that the binding caused may come late, and expire what the client has cached. It precedes the marker's.
+	const marker = "/f0000.bin"
+	delete(files, marker)
+	var caughtUp atomic.Bool
+	defer cl.OnNotice(func(n client.Notice) { caughtUp.CompareAndSwap(false, slices.Contains(n.Trees, marker)) })()
+	must.Eventually(t, "the marker's invalidation", func() bool {
+		_, err := cl.Sync(bounded(t), marker)
+		return err == nil && caughtUp.Load()
+	})
 	var open []*client.File
 	for name, size := range files {
 		must.OK(t, readWhole(t.Context(), cl, name, size))
