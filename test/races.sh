@@ -6,9 +6,10 @@ set -euo pipefail
 reports=$(mktemp -d)
 trap 'rm -rf "$reports"' EXIT
 chmod 1777 "$reports" # some processes run as other users
+install -m 644 "$(dirname "${BASH_SOURCE[0]}")/races.supp" "$reports/suppressions"
 
 status=0
-GORACE="log_path=$reports/race atexit_sleep_ms=0" "$@" || status=$?
+GORACE="log_path=$reports/race suppressions=$reports/suppressions atexit_sleep_ms=0" "$@" || status=$?
 for report in "$reports"/race.*; do
 	[[ -e $report ]] || continue
 	cat "$report"

@@ -89,8 +89,10 @@ func TestMetadataIsCached(t *testing.T) {
 	for _, err := range w.client.WatchJob(t.Context(), id) {
 		must.OK(t, err)
 	}
-	for _, err := range w.client.List(t.Context(), "/", client.ListOptions{Recursive: true}) {
-		must.OK(t, err)
+	for _, dir := range []string{"/cold", "/loaded"} { // or read-ahead would list them in the background
+		for _, err := range w.client.List(t.Context(), dir, client.ListOptions{}) {
+			must.OK(t, err)
+		}
 	}
 	ask := func(gateway, method string) {
 		for key := range maps.Keys(sizes) {
