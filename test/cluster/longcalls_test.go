@@ -41,10 +41,10 @@ func startSlow(t *testing.T, delay time.Duration) (c *Cluster, heal func() error
 func TestCommandsWaitForAWorkerThatMakesProgress(t *testing.T) {
 	t.Parallel()
 	for command, want := range map[string]string{
-		"free /d":                 `^(free /d: \d+ of 70 files, \d+ KiB so far\n)+freed 70 files, 70 KiB at /d\n$`,
-		"ufs rm --free /d":        `^(free /d: \d+ of 70 files, \d+ KiB so far\n)+freed 70 files, 70 KiB\n$`,
+		"free /d":                 `^(free /d: \d+ of 70 files, [\d.]+ KiB so far\n)+freed 70 files, 70 KiB at /d\n$`,
+		"ufs rm --free /d":        `^(free /d: \d+ of 70 files, [\d.]+ KiB so far\n)+freed 70 files, 70 KiB\n$`,
 		"rules set /d skip=*":     `^(apply rules to the cache: \d+ files so far\n)+/d: skip=\*\n$`,
-		"rules set /d quota=1KiB": `^(apply rules to the cache: 70 files, \d+ KiB so far\n)+/d: quota=1KiB\n$`,
+		"rules set /d quota=1KiB": `^(apply rules to the cache: 70 files, [\d.]+ KiB so far\n)+/d: quota=1KiB\n$`,
 	} {
 		t.Run(command, func(t *testing.T) {
 			if strings.HasPrefix(command, "ufs") || strings.Contains(command, "skip") {
