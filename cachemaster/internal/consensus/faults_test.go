@@ -22,7 +22,8 @@ import (
 
 // https://github.com/hashicorp/raft/issues/695
 func TestDeposedLeaderStoresNothingInItsSuccessorsTerm(t *testing.T) {
-	inGroup(t, func(t *testing.T, g *group, a, b, c *member) {
+	inGroup(t, func(g *group, a, b, c *member) {
+		t := g.t
 		paused, resume := false, make(chan struct{})
 		a.onLog.Store(new(func(message string) {
 			if strings.Contains(message, "updating configuration") { // the library's last step before it reads its term
@@ -49,7 +50,8 @@ func TestDeposedLeaderStoresNothingInItsSuccessorsTerm(t *testing.T) {
 }
 
 func TestSlowDisksCauseNoElection(t *testing.T) {
-	inGroup(t, func(t *testing.T, g *group, a, b, c *member) {
+	inGroup(t, func(g *group, a, b, c *member) {
+		t := g.t
 		term := a.raft.CurrentTerm()
 		for _, slow := range [][]*member{{b, c}, {a}} {
 			for _, m := range slow {
@@ -69,7 +71,8 @@ func TestSlowDisksCauseNoElection(t *testing.T) {
 
 // https://github.com/hashicorp/raft/issues/696
 func TestFailedTransfersStopNoWrites(t *testing.T) {
-	inGroup(t, func(t *testing.T, g *group, a, b, c *member) {
+	inGroup(t, func(g *group, a, b, c *member) {
+		t := g.t
 		// The library's state after such a failure depends on a random choice.
 		for range 10 {
 			g.isolate(c)
@@ -94,7 +97,8 @@ func TestFailedTransfersStopNoWrites(t *testing.T) {
 }
 
 func TestTransferToASilentMemberDelaysNoWrite(t *testing.T) {
-	inGroup(t, func(t *testing.T, g *group, a, _, c *member) {
+	inGroup(t, func(g *group, a, _, c *member) {
+		t := g.t
 		g.isolate(c)
 		failed := make(chan error)
 		go func() { failed <- a.Transfer(t.Context(), c.server()) }()
@@ -111,7 +115,8 @@ func TestTransferToASilentMemberDelaysNoWrite(t *testing.T) {
 }
 
 func TestHandOverUnderWrites(t *testing.T) {
-	inGroup(t, func(t *testing.T, g *group, a, b, c *member) {
+	inGroup(t, func(g *group, a, b, c *member) {
+		t := g.t
 		a.diskDelay.Store(int64(time.Millisecond))
 		c.diskDelay.Store(int64(5 * time.Millisecond))
 		g.isolate(b)
@@ -138,7 +143,8 @@ func TestHandOverUnderWrites(t *testing.T) {
 }
 
 func TestHalfSentSnapshotPreventsNoElection(t *testing.T) {
-	inGroup(t, func(t *testing.T, g *group, a, b, c *member) {
+	inGroup(t, func(g *group, a, b, c *member) {
+		t := g.t
 		must.OK(t, c.Close())
 		g.write(a, numbered("not on c", 5)...)
 		must.OK(t, g.compact(a))
@@ -159,7 +165,8 @@ func TestHalfSentSnapshotPreventsNoElection(t *testing.T) {
 
 // A candidate's requests go over connections that have been idle since the last election.
 func TestIdleConnectionsStay(t *testing.T) {
-	inGroup(t, func(t *testing.T, g *group, a, b, _ *member) {
+	inGroup(t, func(g *group, a, b, _ *member) {
+		t := g.t
 		g.elect(b)
 		time.Sleep(3 * raftTimeout)
 		term := b.raft.CurrentTerm()
@@ -176,7 +183,8 @@ func TestSnapshotReplacesADivergentLog(t *testing.T) {
 	// The tail ends before the snapshot, with it, after it, and so far after it that compaction reaches the snapshot.
 	for _, uncommitted := range []int{5, committed + 1, 50, 200} {
 		t.Run(fmt.Sprint(uncommitted), func(t *testing.T) {
-			inGroup(t, func(t *testing.T, g *group, a, b, c *member) {
+			inGroup(t, func(g *group, a, b, c *member) {
+				t := g.t
 				g.isolate(a)
 				for _, command := range numbered("lost", uncommitted) {
 					a.raft.Apply([]byte(command), 0)
@@ -202,7 +210,8 @@ func TestSnapshotReplacesADivergentLog(t *testing.T) {
 
 // A master that was killed between a snapshot and the cleanup of its log, or ran an earlier release.
 func TestStartDropsALogThatItsSnapshotContradicts(t *testing.T) {
-	inGroup(t, func(t *testing.T, g *group, a, _, c *member) {
+	inGroup(t, func(g *group, a, _, c *member) {
+		t := g.t
 		g.write(a, numbered("kept", 3)...)
 		g.converge()
 		must.OK(t, c.Snapshot())
@@ -220,7 +229,8 @@ func TestStartDropsALogThatItsSnapshotContradicts(t *testing.T) {
 }
 
 func TestNonvotersConfirmNoLeader(t *testing.T) {
-	inGroup(t, func(t *testing.T, g *group, a, b, c *member) {
+	inGroup(t, func(g *group, a, b, c *member) {
+		t := g.t
 		d := g.add("d")
 		g.start(d)
 		must.OK(t, a.AddNonvoter(d.name, d.name))
@@ -236,7 +246,8 @@ func TestNonvotersConfirmNoLeader(t *testing.T) {
 }
 
 func TestLateAnswersConfirmNoLeader(t *testing.T) {
-	inGroup(t, func(t *testing.T, g *group, a, b, _ *member) {
+	inGroup(t, func(g *group, a, b, _ *member) {
+		t := g.t
 		g.hold(func(p packet) bool { return p.caller == a && p.answer })
 		time.Sleep(g.cfg.LeaderLeaseTimeout / 2)
 		g.isolate(a)
@@ -262,7 +273,8 @@ func TestRandomFaults(t *testing.T) {
 		seed := testmode.Seed(t)
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			random := rand.New(rand.NewPCG(seed, 0))
-			inGroup(t, func(t *testing.T, g *group, a, _, _ *member) {
+			inGroup(t, func(g *group, a, _, _ *member) {
+				t := g.t
 				var confirmed []string
 				lacks := func(m *member) bool {
 					has := m.state.all()

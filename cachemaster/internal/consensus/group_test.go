@@ -52,7 +52,7 @@ type member struct {
 }
 
 // inGroup runs a test with three voters, the first of which leads.
-func inGroup(t *testing.T, test func(t *testing.T, g *group, a, b, c *member)) {
+func inGroup(t *testing.T, test func(g *group, a, b, c *member)) {
 	t.Helper()
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -71,7 +71,7 @@ func inGroup(t *testing.T, test func(t *testing.T, g *group, a, b, c *member)) {
 		g.elect(g.members[0])
 		g.write(g.members[0], "first")
 		g.converge()
-		test(t, g, g.members[0], g.members[1], g.members[2])
+		test(g, g.members[0], g.members[1], g.members[2])
 	})
 }
 
