@@ -115,8 +115,12 @@ class Client:
 
     def open(self, path: Path) -> File:
         """Open a file for reading, in binary mode."""
+        return self.open_as(File, path)
+
+    def open_as(self, kind: type[File], path: Path) -> File:
+        """Open a file for reading, as an instance of a class."""
         entry, cached = open_item(self.pool, _item(path))
-        return File(Version(self, entry, cached), cached is not None)
+        return kind(Version(self, entry, cached), cached is not None)
 
     def open_version(self, item: Item) -> tuple[Entry, int]:
         """Return what an item names, and its descriptor, or -1 if this host has not all of it."""

@@ -204,11 +204,11 @@ class File(io.BufferedReader):
 
     def __reduce_ex__(self, protocol: SupportsIndex) -> tuple[Any, ...]:
         """Pickle the version and the position: the copy reads the same bytes, or fails."""
-        return reopen, (self._version.client, self._version.entry, self.tell())
+        return reopen, (self._version.client, self._version.entry, self.tell(), type(self))
 
 
-def reopen(client: Client, entry: Entry, position: int) -> File:
+def reopen(client: Client, entry: Entry, position: int, kind: type[File] = File) -> File:
     """Make a File of what a pickle has of it."""
-    file = File(Version(client, entry))
+    file = kind(Version(client, entry))
     file.seek(position)
     return file

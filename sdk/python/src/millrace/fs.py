@@ -28,6 +28,7 @@ from ._entry import Entry
 from ._file import File
 from ._layers import Compressed, Text
 from ._pending import PendingChange
+from ._threaded import ThreadedFile
 from ._transaction import Transaction
 from ._writer import Writer
 
@@ -219,7 +220,7 @@ class MillraceFileSystem(AbstractFileSystem):  # type: ignore[misc]
         self, path: str, mode: str = "rb", autocommit: bool = True, **_: Any
     ) -> File | Writer:
         if mode == "rb":
-            return self.client.open(self._path_of(path))
+            return self.client.open_as(ThreadedFile, self._path_of(path))
         if "+" in mode:
             raise io.UnsupportedOperation(f"mode {mode}: a file is open for reading or for writing")
         return self.client.create(self._path_of(path), mode, autocommit=autocommit)
