@@ -3,6 +3,8 @@ package client
 import (
 	"errors"
 	"fmt"
+	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -10,6 +12,7 @@ import (
 
 	"millrace/api"
 	"millrace/internal/errs"
+	"millrace/internal/must"
 )
 
 // longList gives a master a directory of 40 files, with a directory behind each tenth,
@@ -63,6 +66,27 @@ func TestPartIsResumed(t *testing.T) {
 			if diff := cmp.Diff(tc.want, got); diff != "" || err != nil {
 				t.Errorf("%+v, cut after %d messages: %v, %s", tc.o, cut, err, diff)
 			}
+		}
+	}
+}
+
+func TestCutListGivesEachNameOnce(t *testing.T) {
+	c := newCluster(t, 0)
+	keys := longList(c.master)
+	c.master.cutAfter = 1
+	seen := map[string]int{}
+	for e, err := range c.dial(t).List(t.Context(), "/d", ListOptions{}) {
+		must.OK(t, err)
+		if seen[e.Path]++; len(seen) == 3 { // some that were given go, and the others get another order
+			c.master.set(func() {
+				c.master.listing = slices.Clone(c.master.listing[3:])
+				slices.Reverse(c.master.listing)
+			})
+		}
+	}
+	for _, key := range keys {
+		if n := seen[strings.TrimSuffix(key, "/")]; n != 1 {
+			t.Errorf("%s was given %d times", key, n)
 		}
 	}
 }

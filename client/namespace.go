@@ -137,12 +137,13 @@ type lister struct {
 	partial  bool   // see ListOptions.Prefetch
 	filtered bool   // the masters leave out the names that this client may not see
 	given    int    // entries that were yielded
-	skip     int    // entries of a new stream that were yielded from an earlier one
 	resume   string // the last of them, a directory with a slash
+	// Of a listing that cannot start after a name: those that were yielded, and those that were left out.
+	names, leftOutNames givenNames
 
 	leftOut     []*api.LeftOut // of the batch
 	passed      int            // entries of the batch that came before
-	told        int            // names that the caller was told of; of a recursive list: since the last entry
+	told        int            // names that the caller was told of since the last entry
 	skipLeftOut int            // names of a new stream that the caller was told of before
 }
 
@@ -155,13 +156,20 @@ func (l *lister) next(ctx context.Context) (*Entry, error) {
 			first := l.batch[0]
 			l.batch = l.batch[1:]
 			l.passed++
-			if l.skip > 0 {
-				l.skip--
-				continue
-			}
 			e, err := entryOf(first, l.valid, l.asked)
 			if err != nil {
 				return nil, err
+			}
+			key := e.Path
+			if e.Dir {
+				key += "/"
+			}
+			if l.restarts() {
+				if isNew, err := l.names.add(key); err != nil {
+					return nil, err
+				} else if !isNew {
+					continue
+				}
 			}
 			l.c.entries.reconcile(e)
 			if e.CompleteUntil = validUntil(l.asked, l.complete); e.CompleteUntil.IsZero() && e.ValidUntil.IsZero() {
@@ -174,13 +182,7 @@ func (l *lister) next(ctx context.Context) (*Entry, error) {
 				e.CompleteUntil = l.asked
 			}
 			l.given++
-			l.resume = e.Path
-			if e.Dir {
-				l.resume += "/"
-			}
-			if l.o.Recursive || l.o.inPart() {
-				l.told = 0
-			}
+			l.resume, l.told = key, 0
 			return e, nil
 		}
 		if err := l.receive(ctx); err != nil {
@@ -189,12 +191,19 @@ func (l *lister) next(ctx context.Context) (*Entry, error) {
 	}
 }
 
+// restarts reports whether a new stream begins at the start of the directory.
+func (l *lister) restarts() bool { return !l.o.Recursive && !l.o.inPart() }
+
 // tell tells the caller of the names that were left out before the next entry.
 func (l *lister) tell() {
 	for len(l.leftOut) > 0 && int(l.leftOut[0].GetBefore()) <= l.passed {
 		o := l.leftOut[0]
 		l.leftOut = l.leftOut[1:]
-		if l.skipLeftOut > 0 {
+		if l.restarts() {
+			if isNew, err := l.leftOutNames.add(string(o.GetPath())); !isNew && err == nil { // telling twice does no harm
+				continue
+			}
+		} else if l.skipLeftOut > 0 {
 			l.skipLeftOut--
 			continue
 		}
@@ -220,6 +229,10 @@ func (l *lister) receive(ctx context.Context) error {
 			l.take(reply)
 			return nil
 		}
+	}
+	_ = l.leftOutNames.restart() // see tell
+	if err := l.names.restart(); err != nil {
+		return err
 	}
 	return l.c.masters.Retry(ctx, leader.Always, func(attempt context.Context, cc *grpc.ClientConn) error {
 		reply, err := l.open(ctx, attempt, cc)
@@ -258,8 +271,6 @@ func (l *lister) open(ctx, attempt context.Context, cc *grpc.ClientConn) (*api.L
 		req.Prefetch = int64(l.o.Prefetch)
 	case l.o.Recursive:
 		req.StartAfter = []byte(l.resume)
-	default:
-		l.skip = l.given
 	}
 	stream, err := api.NewNamespaceServiceClient(cc).List(ctx, req)
 	if err != nil {
@@ -294,7 +305,7 @@ func (l *lister) close() {
 		l.idle.Stop()
 		l.cancel()
 	}
-	l.stream, l.cancel, l.batch, l.leftOut, l.skip = nil, nil, nil, nil, 0
+	l.stream, l.cancel, l.batch, l.leftOut = nil, nil, nil, nil
 }
 
 // Locate says which blocks of a file are cached, and where.

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -146,4 +147,26 @@ func someCallsAreRefused(s *site) {
 	s.plant("c", "unknown to the kernel")
 	s.fails(unix.Renameat2(0, s.path("a"), 0, s.path("c"), unix.RENAME_NOREPLACE), unix.EEXIST)
 	s.has("a", "a\n")
+}
+
+// queueIsListedWhole removes each file that it has listed, while somebody else lists the directory too.
+func queueIsListedWhole(s *site) {
+	names := make([]string, 2000) // more than the mount lists ahead of its reader
+	for i := range names {
+		names[i] = fmt.Sprintf("%04d", i)
+	}
+	s.seed("", names...)
+	s.sh(`ls > /dev/null`)
+	dir := s.open("", os.O_RDONLY, "")
+	seen, err := dir.Readdirnames(20)
+	s.ok(err)
+	for _, name := range seen {
+		s.ok(os.Remove(s.path(name)))
+	}
+	s.sh(`ls > /dev/null`)
+	rest, err := dir.Readdirnames(0)
+	seen = slices.Sorted(slices.Values(append(seen, rest...)))
+	if s.ok(err); !slices.Equal(seen, names) {
+		s.t.Errorf("%d names were listed, %d of them different ones; want %d", len(seen), len(slices.Compact(seen)), len(names))
+	}
 }

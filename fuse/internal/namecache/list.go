@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"path"
+	"slices"
 	"time"
 
 	"millrace/client"
@@ -16,11 +17,11 @@ type ListFunc func(e *client.Entry, asked time.Time) bool
 // List lists a directory: from the cache if that has a valid listing, unless anew is set, and else
 // from the masters. end says that add was given all entries.
 func (c *Cache) List(ctx context.Context, dir string, anew bool, add ListFunc) (end bool, err error) {
-	skip := 0 // the entries that came from the cache before it lost the listing
+	var given []string // from the cache, before it lost the listing
 	if !anew {
 		stopped := false
 		served := c.listCached(ctx, dir, func(e *client.Entry, asked time.Time) bool {
-			skip++
+			given = append(given, e.Path)
 			stopped = !add(e, asked)
 			return !stopped
 		})
@@ -28,9 +29,10 @@ func (c *Cache) List(ctx context.Context, dir string, anew bool, add ListFunc) (
 			return !stopped, nil
 		}
 	}
+	slices.Sort(given)
 	return c.listMasters(ctx, dir, 0, func(e *client.Entry, asked time.Time) bool {
-		skip--
-		return skip >= 0 || add(e, asked)
+		_, skip := slices.BinarySearch(given, e.Path)
+		return skip || add(e, asked)
 	})
 }
 

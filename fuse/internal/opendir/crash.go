@@ -10,10 +10,10 @@ import (
 	"millrace/internal/ledger"
 )
 
-// After a crash a directory is listed anew, without the names that its reader has had. Their hashes are kept
+// After a crash, an error or a seek backwards, a directory is listed anew, without the names that its reader has had. Their hashes are kept
 // for that, since the new listing may have other positions.
 
-var errPositionLost error = errs.Errorf(errs.Unknown, "the mount's process has crashed, and the position in the listing is lost").WithHint("list the directory again")
+var errPositionLost error = errs.Errorf(errs.Unknown, "the listing was interrupted, and the position in it is lost").WithHint("list the directory again")
 
 // pageRecord has the hashes of one answer. An open directory has at least one, which may be empty.
 type pageRecord struct {

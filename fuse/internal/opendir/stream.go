@@ -22,7 +22,7 @@ const (
 const firstListed = 2
 
 // stream is an open directory. It reads a listing once, forward, in
-// bounded memory; a position behind its window starts the listing anew. The kernel
+// bounded memory; a position behind its window, or an error, starts the listing anew without the names before it. The kernel
 // does not keep its pages (FOPEN_CACHE_DIR): with two readers at once nobody can say
 // which listing they are of.
 type stream struct {
@@ -45,12 +45,12 @@ type stream struct {
 // at returns the entry at a position of the listing; ok is false behind its
 // end. The caller holds d.mu.
 func (d *stream) at(ctx context.Context, pos uint64) (l Listed, ok bool, err error) {
-	if d.resumes {
+	if d.resumes || pos < d.base {
 		if err := d.resume(pos); err != nil { //nolint:contextcheck // as start
 			return l, false, err
 		}
 	}
-	if pos < d.base || d.chunks == nil && !d.ended {
+	if d.chunks == nil && !d.ended {
 		d.rewind()
 	}
 	for pos >= d.base+uint64(len(d.window)) {
@@ -64,7 +64,7 @@ func (d *stream) at(ctx context.Context, pos uint64) (l Listed, ok bool, err err
 		case c := <-d.chunks:
 			d.take(c)
 			if c.err != nil {
-				d.resumes = d.skipped != nil
+				d.resumes = true
 				d.rewind()
 				return Listed{}, false, c.err
 			}
@@ -143,6 +143,7 @@ func (d *stream) read(ctx context.Context, pos uint64, add func(l Listed, next u
 			} else if err != nil || !ok {
 				return nil // what there is is answered; the error comes at the next call
 			}
+			d.note(pos, d.describe(l).Name)
 		}
 		if !add(l, pos+1) {
 			return nil

@@ -59,7 +59,6 @@ func (t *Table) Read(cancel <-chan struct{}, in *gofuse.ReadIn, out *gofuse.DirE
 		de := gofuse.DirEntry{Name: "..", Mode: syscall.S_IFDIR}
 		if next > firstListed {
 			e := d.describe(l)
-			d.note(next-1, e.Name)
 			de = gofuse.DirEntry{Name: e.Name, Ino: e.Ino, Mode: e.Mode}
 		} else if next == 1 {
 			de.Name, de.Ino = ".", d.dir.Ino()
