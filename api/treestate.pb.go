@@ -209,6 +209,7 @@ const (
 	TreeKeyStep_KIND_EVICT       TreeKeyStep_Kind = 10 // the key leaves the tree now, unless it is pending
 	TreeKeyStep_KIND_DISCARD     TreeKeyStep_Kind = 11 // what is pending of the key is given up
 	TreeKeyStep_KIND_FORGET      TreeKeyStep_Kind = 12 // the conflict whose file has the key is not reported any more
+	TreeKeyStep_KIND_COMPARED    TreeKeyStep_Kind = 13 // a key of a suspended volume was found to have object, in place of its recorded version
 )
 
 // Enum value maps for TreeKeyStep_Kind.
@@ -227,6 +228,7 @@ var (
 		10: "KIND_EVICT",
 		11: "KIND_DISCARD",
 		12: "KIND_FORGET",
+		13: "KIND_COMPARED",
 	}
 	TreeKeyStep_Kind_value = map[string]int32{
 		"KIND_UNSPECIFIED": 0,
@@ -242,6 +244,7 @@ var (
 		"KIND_EVICT":       10,
 		"KIND_DISCARD":     11,
 		"KIND_FORGET":      12,
+		"KIND_COMPARED":    13,
 	}
 )
 
@@ -4646,7 +4649,7 @@ type TreeKeyStep struct {
 	Kind          TreeKeyStep_Kind       `protobuf:"varint,1,opt,name=kind,proto3,enum=millrace.v2.TreeKeyStep_Kind" json:"kind,omitempty"`
 	Key           []byte                 `protobuf:"bytes,2,opt,name=key,proto3" json:"key,omitempty"`
 	Attempt       uint64                 `protobuf:"varint,3,opt,name=attempt,proto3" json:"attempt,omitempty"`
-	Last          uint64                 `protobuf:"varint,4,opt,name=last,proto3" json:"last,omitempty"` // TreeKey.last, as the attempt has read it. For KIND_CHECKED: the counter before the check
+	Last          uint64                 `protobuf:"varint,4,opt,name=last,proto3" json:"last,omitempty"` // TreeKey.last, as the attempt has read it. For KIND_CHECKED and KIND_COMPARED: the counter before the check
 	State         *TreeState             `protobuf:"bytes,5,opt,name=state,proto3" json:"state,omitempty"`
 	Object        *StoredObject          `protobuf:"bytes,6,opt,name=object,proto3" json:"object,omitempty"`
 	Maker         uint64                 `protobuf:"varint,7,opt,name=maker,proto3" json:"maker,omitempty"` // the attempt whose ID object bears; else 0
@@ -6566,7 +6569,7 @@ const file_treestate_proto_rawDesc = "" +
 	"\x05steps\x18\x01 \x03(\v2\x18.millrace.v2.TreeKeyStepR\x05steps\x12\x16\n" +
 	"\x06resume\x18\x02 \x01(\bR\x06resume\x12\x1d\n" +
 	"\n" +
-	"next_round\x18\x03 \x01(\bR\tnextRound\"\x94\x04\n" +
+	"next_round\x18\x03 \x01(\bR\tnextRound\"\xa7\x04\n" +
 	"\vTreeKeyStep\x121\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x1d.millrace.v2.TreeKeyStep.KindR\x04kind\x12\x10\n" +
 	"\x03key\x18\x02 \x01(\fR\x03key\x12\x18\n" +
@@ -6576,7 +6579,7 @@ const file_treestate_proto_rawDesc = "" +
 	"\x06object\x18\x06 \x01(\v2\x19.millrace.v2.StoredObjectR\x06object\x12\x14\n" +
 	"\x05maker\x18\a \x01(\x04R\x05maker\x12\x18\n" +
 	"\arefusal\x18\b \x01(\fR\arefusal\x12\x15\n" +
-	"\x06in_use\x18\t \x01(\bR\x05inUse\"\xe9\x01\n" +
+	"\x06in_use\x18\t \x01(\bR\x05inUse\"\xfc\x01\n" +
 	"\x04Kind\x12\x14\n" +
 	"\x10KIND_UNSPECIFIED\x10\x00\x12\x0e\n" +
 	"\n" +
@@ -6595,7 +6598,8 @@ const file_treestate_proto_rawDesc = "" +
 	"KIND_EVICT\x10\n" +
 	"\x12\x10\n" +
 	"\fKIND_DISCARD\x10\v\x12\x0f\n" +
-	"\vKIND_FORGET\x10\f\"\xbe\x03\n" +
+	"\vKIND_FORGET\x10\f\x12\x11\n" +
+	"\rKIND_COMPARED\x10\r\"\xbe\x03\n" +
 	"\vTreeSegment\x12\x16\n" +
 	"\x06volume\x18\x01 \x01(\x04R\x06volume\x12\x18\n" +
 	"\aworkers\x18\x02 \x03(\tR\aworkers\x12\x16\n" +

@@ -22,6 +22,8 @@ type Entry struct {
 	// Writable says that the under-store can be written, that the caller may write here, and that
 	// this is no snapshot.
 	Writable bool `json:"-"`
+	// ReadOnlyStore says of an entry with an Inode that its under-store is bound read-only, so nobody changes it.
+	ReadOnlyStore bool `json:"-"`
 	// Attr is nil unless the under-store is native, or has write=through and keeps attributes. Without
 	// it, changes of mode, owner and times have no effect, or with StrictAttr are refused.
 	Attr       *Attr `json:"-"`

@@ -71,6 +71,7 @@ func (fs *fileSystem) restore(s *state, c carrier) {
 	fs.Dirs.Skip(fs.terms.floor())
 	if fs.paths.Restore(s.Paths, c); fs.trees != nil {
 		fs.trees.Restore(s.Trees, c)
+		fs.paths.AttachMirrors()
 	}
 	for _, d := range s.Dirs {
 		if fs.trees != nil && fs.trees.Has(d.Node) {

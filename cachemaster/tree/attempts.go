@@ -24,6 +24,8 @@ func (c *change) stepAll(steps []*api.TreeKeyStep) {
 			c.result.Attempts[i] = c.begin(k, n)
 		case api.TreeKeyStep_KIND_CHECKED:
 			c.checked(k, n, step)
+		case api.TreeKeyStep_KIND_COMPARED:
+			c.compared(k, n, step)
 		case api.TreeKeyStep_KIND_CLOSE:
 			c.closeKey(k, n)
 		case api.TreeKeyStep_KIND_TIDY:
@@ -202,6 +204,27 @@ func (c *change) found(k *Key, n Inode, step *api.TreeKeyStep) {
 	default:
 		c.moveAside(k, n)
 	}
+}
+
+// compared treats a change that a restore has brought back as an attempt would that meets the same object.
+func (c *change) compared(k *Key, n Inode, step *api.TreeKeyStep) {
+	switch {
+	case !c.volume.GetSuspended() || k.GetSettled() > step.GetLast():
+		return
+	case k.IsDir(): // the under-store has it, and so may have names in it that the tree lacks
+		if n.Exists() {
+			k.Tag = []byte(ufs.DirVersion)
+			c.saveKey(k, n)
+		}
+		return
+	case !k.IsPending():
+		return
+	}
+	if k.GetAttempt() != 0 {
+		c.giveUp(k)
+	}
+	k.Attempt, k.Next, k.Refusal = 0, nil, nil
+	c.found(k, n, step)
 }
 
 // checked follows a lookup in the under-store that began when the counter was at step.last.

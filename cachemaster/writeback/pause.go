@@ -7,6 +7,7 @@ import (
 	"millrace/api"
 	"millrace/cachemaster/fsm"
 	"millrace/cachemaster/internal/await"
+	"millrace/cachemaster/tree"
 )
 
 const causeSuspended = "the masters were restored or recovered, so what is pending may be outdated: " +
@@ -60,6 +61,9 @@ func (v *volume) runsWherePaused() bool {
 
 // Resume ends the suspension that follows a restore or a recovery of the masters.
 func (u *Uploader) Resume(ctx context.Context, m fsm.Mount) error {
+	if err := u.Trees.Read(func(t *tree.Tx) error { return u.CheckCompared(t, m) }); err != nil {
+		return err
+	}
 	_, err := u.Trees.Apply(ctx, m.ID, &api.TreeOp{Change: &api.TreeOp_KeySteps{KeySteps: &api.TreeKeySteps{Resume: true}}})
 	return err
 }

@@ -107,6 +107,7 @@ func (u *Uploader) Run(ctx context.Context) {
 		ctx, stop := context.WithCancel(ctx)
 		v.stop = stop
 		u.running.Go(func() { v.schedule(ctx) })
+		u.running.Go(func() { v.compareRestored(ctx) })
 		u.running.Go(func() { v.tidy(ctx) })
 		u.running.Go(func() { v.keepIndex(ctx) })
 	}
@@ -154,6 +155,7 @@ func (u *Uploader) volume(id uint64) (*volume, error) {
 		attempts: make(map[string]bool), flushes: make(map[flushID]*flush), indexing: indexing{wake: make(chan struct{}, 1)},
 	}
 	v.retries, _ = lru.New[string, retry](maxHints) // fails for a size below one only
+	v.uncompared.Store(new("it is under way"))
 	u.volumes[id] = v
 	u.launch(v)
 	return v, nil
@@ -171,6 +173,8 @@ type volume struct {
 	retries  *lru.Cache[string, retry]
 
 	indexing indexing
+	// uncompared says why compareRestored is not done; nil if it is.
+	uncompared atomic.Pointer[string]
 
 	// These are the scheduler's.
 	hurried uint64 // the cut of the last round for which a marker has waited

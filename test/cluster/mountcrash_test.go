@@ -30,7 +30,7 @@ func crashMount(t *testing.T, mount *Process) {
 }
 
 func crashUses() []use {
-	return []use{useLostWriters, useSyncedWriter, useReaders, useRemovedReader, useDirectory, useLocks}
+	return []use{useLostWriters, useSyncedWriter, useReaders, useObjectReader, useRemovedReader, useDirectory, useLocks}
 }
 
 func useLostWriters(t *testing.T, dir, other string) func() {

@@ -53,7 +53,9 @@ func eachRemount(t *testing.T, test func(*testing.T, *outages)) {
 		runApart(t, options, func(t *testing.T) {
 			n := prepareNative(t, 1, 1, func(cfg *Config) { cfg.Env = append(cfg.Env, "MILLRACE_FUSE_"+options) }).begin(t)
 			for _, mode := range []string{"back", "through"} {
-				n.addUFS(t, "/"+mode, "file://"+t.TempDir(), nil, "write="+mode)
+				dir := t.TempDir()
+				putFile(t, filepath.Join(dir, "object"), []byte("object"))
+				n.addUFS(t, "/"+mode, "file://"+dir, nil, "write="+mode)
 			}
 			m, other := n.mountOn(t, 0), n.mountOn(t, 0)
 			for _, at := range []string{"scratch/", "back/", "through/"} {

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"strings"
 	"testing"
 
 	"golang.org/x/sys/unix"
@@ -20,7 +21,7 @@ func beginUses(t *testing.T, dir, other string, uses ...use) (check func()) {
 	t.Helper()
 	var checks []func()
 	if uses == nil {
-		uses = []use{useWriters, useReaders, useRemoved, useMapping, useDirectory, useLocks}
+		uses = []use{useWriters, useReaders, useObjectReader, useRemoved, useMapping, useDirectory, useLocks}
 	}
 	for _, begin := range uses {
 		checks = append(checks, begin(t, dir, other))
@@ -66,6 +67,7 @@ func useReaders(t *testing.T, dir, _ string) func() {
 	t.Helper()
 	data := content("shard", 2<<20)
 	putFile(t, dir+"cached", data)
+	must.OK(t, os.Chmod(dir+"cached", 0o444))
 	wantFile(t, dir+"cached", data)
 	putFile(t, dir+"moved", data)
 	cached, moved := openFile(t, dir+"cached", os.O_RDONLY), openFile(t, dir+"moved", os.O_RDONLY)
@@ -76,6 +78,26 @@ func useReaders(t *testing.T, dir, _ string) func() {
 		wantOpen(t, moved, data)
 		must.OK(t, errors.Join(cached.Close(), moved.Close()))
 		wantFile(t, dir+"cached", data)
+	}
+}
+
+// useObjectReader has a file open from before it entered the tree of write-back. eachRemount has planted it.
+func useObjectReader(t *testing.T, dir, _ string) func() {
+	t.Helper()
+	if !strings.HasSuffix(dir, "/back/") {
+		return func() {}
+	}
+	reader := openFile(t, dir+"object", os.O_RDONLY)
+	edit := func(text, want string) {
+		f := openFile(t, dir+"object", os.O_WRONLY)
+		must.OK(t, errors.Join(second(f.WriteString(text)), f.Close()))
+		wantOpen(t, reader, []byte(want))
+	}
+	edit("O", "Object")
+	return func() {
+		edit("OB", "OBject")
+		edit("a longer text", "a longer text")
+		must.OK(t, reader.Close())
 	}
 }
 

@@ -64,7 +64,7 @@ func TestMountsWriteBack(t *testing.T) {
 	cases := map[string]func(a, b *site){
 		"objects": objectsEnterTheTree, "unchanged": unchangedObjectsStayOut, "readers": slow(objectReadersGoOn), "bound": boundObjectIsWritten,
 		"object-locks": objectsAreLockedByInode, "names": namesFollowAtOnce, "requests": newFilesAskNoBucket, "closes": closesEndOpenStates,
-		"dropped": droppedFilesAreCommitted, "retried": retriesEndAtObjects,
+		"dropped": droppedFilesAreCommitted, "retried": retriesEndAtObjects, "object-readers": objectReadersSeeEdits,
 		"file-system": slow(fileSystemRenamesBusyDirectory), "views": slow(viewsOfWriteBack), "crossed": slow(mountsChangeOneDirectory),
 	}
 	for name, test := range map[string]func(a, b *site){
@@ -194,7 +194,8 @@ func objectsAreLockedByInode(a, b *site) {
 	a.ok(errors.Join(writer.Sync(), tryLock(writer, unix.LOCK_EX)))
 	a.fails(tryLock(early, unix.LOCK_SH), unix.EWOULDBLOCK)
 	a.ok(tryLock(writer, unix.LOCK_UN))
-	a.fails(lockRange(early, unix.F_RDLCK, 0, 0), unix.ESTALE)
+	a.ok(lockRange(early, unix.F_RDLCK, 0, 0))
+	b.reads(early, "new")
 
 	a.ok(lockRange(b.open("ranges", os.O_RDONLY, ""), unix.F_RDLCK, 0, 0))
 	a.fails(lockRange(a.open("ranges", os.O_RDWR, ""), unix.F_WRLCK, 0, 0), unix.EAGAIN)

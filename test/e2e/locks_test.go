@@ -25,7 +25,8 @@ func TestLocksAcrossMounts(t *testing.T) {
 	}
 	cases := map[string]func(a, b *site){
 		"exclude": locksExclude, "ranges": rangesExclude, "handover": locksHandOver, "readers": lockingReaders, "new": newLockFiles,
-		"renamed": lockedFilesAreRenamed, "others": holdersSeeOtherFiles, "beside": opensBesideWriters,
+		"first-read": firstReadsFindTheNewVersion,
+		"renamed":    lockedFilesAreRenamed, "others": holdersSeeOtherFiles, "beside": opensBesideWriters,
 		"wal-index": walIndexHasOneMount, "exits": locksEndWithTheirProcess, "wal": slow(walOfTwoMounts),
 		"counters": slow(countersOfTwoMounts), "sqlite": slow(sqliteOfTwoMounts), "options": slow(lockOptions),
 	}
@@ -157,24 +158,28 @@ func lockingReaders(a, b *site) {
 	a.ok(errors.Join(lockRange(early, unix.F_RDLCK, 0, 0), lockRange(early, unix.F_UNLCK, 0, 0)))
 	b.reads(early, "old")
 	rewrite("new")
-	if err := lockRange(early, unix.F_RDLCK, 0, 0); a.native {
-		b.reads(early, "new")
-		a.ok(errors.Join(err, lockRange(early, unix.F_UNLCK, 0, 0)))
-	} else {
-		a.fails(err, unix.ESTALE)
-	}
+	a.ok(lockRange(early, unix.F_RDLCK, 0, 0))
+	b.reads(early, "new")
+	a.ok(lockRange(early, unix.F_UNLCK, 0, 0))
 	a.lists()
-	a.ok(tryLock(early, unix.LOCK_SH))
 
 	later := b.open("db", os.O_RDONLY, "")
 	b.reads(later, "new")
-	rewrite("NEW")
-	if err := lockRange(later, unix.F_RDLCK, 0, 0); a.native {
-		a.ok(err)
-		b.reads(later, "NEW")
-	} else {
-		a.fails(err, unix.ESTALE)
+	rewrite("longer")
+	a.ok(tryLock(later, unix.LOCK_SH))
+	b.reads(later, "longer")
+	b.reads(early, "longer")
+	if a.ok(tryLock(later, unix.LOCK_UN)); a.native {
+		return
 	}
+
+	// A reader that takes no lock would get bytes of two versions.
+	bystander := b.open("db", os.O_RDONLY, "")
+	b.reads(bystander, "longer")
+	rewrite("LONGER")
+	a.fails(tryLock(later, unix.LOCK_SH), unix.ESTALE)
+	a.ok(errors.Join(bystander.Close(), tryLock(later, unix.LOCK_SH)))
+	b.reads(later, "LONGER")
 }
 
 // newLockFiles has both mounts make the same lock file at once.

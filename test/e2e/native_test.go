@@ -15,7 +15,6 @@ import (
 	"golang.org/x/sys/unix"
 
 	"millrace/internal/must"
-	"millrace/internal/testenv"
 	"millrace/internal/testmode"
 )
 
@@ -51,6 +50,7 @@ func TestNative(t *testing.T) {
 		"passthrough": nativePassthrough, "ro": nativeReadOnlyMount, "checkpoint": long(nativeDistributedCheckpoint),
 		"one-file": descriptorsShareOneFile, "libraries": long(librariesShareFiles), "replaced-open-dir": replacedDirectoryHasNoLinks,
 		"rename-commits": renamesCommit, "rerun": truncationsAreOrdered, "hot": long(readersOutliveEdits), "unclosed": largeLogIsFollowed,
+		"earlier-readers": earlierReadersSeeEdits, "page-copies": copiesFromPagesAreCurrent, "flock-reader": readersCountUnderFlock,
 		"reopened": appendAfterCloseIsAnEdit, "extents": filesHaveExtents, "grown": grownFileIsMapped, "merged": nativeWritersAreMerged, "moved": nativeDescriptorsOfMovedDirectories,
 		"replaced-dir": nativeDirectoryIsReplaced, "pipe": long(nativeRemovedPipeStaysOpen),
 		"commands": nativeCommands, "cache": nativeLoadAndPin, "s3": nativeS3, "python": nativePython,
@@ -172,6 +172,7 @@ func nativeLocks(s *site) {
 	s.ok(unix.Flock(int(next.Fd()), unix.LOCK_EX))
 }
 
+// nativeReadersKeepVersions: a large file that another mount has replaced, until they lock it.
 func nativeReadersKeepVersions(s *site) {
 	old, next := longText(), string(content("next", 3<<20))
 	for name, replace := range map[string]func(name string){
@@ -193,8 +194,9 @@ func nativeReadersKeepVersions(s *site) {
 		reader := s.open(name, os.O_RDONLY, "")
 		replace(name)
 		s.has(name, next)
-		s.ok(tryLock(reader, unix.LOCK_SH)) // by which its node hears of the new version
-		s.reads(reader, old)
+		s.reads(reader, map[bool]string{true: next, false: old}[name == "here" || name == "synced"])
+		s.ok(tryLock(reader, unix.LOCK_SH))
+		s.reads(reader, map[bool]string{true: old, false: next}[name == "renamed"])
 	}
 }
 
@@ -214,31 +216,6 @@ func nativeReadersFollowAppends(s *site) {
 		s.ok(errors.Join(follows(near), log.Sync()))
 		eventually(s.t, "a reader of another mount follows", func() error { return follows(far) })
 	}
-}
-
-func nativePassthrough(s *site) {
-	testenv.Require(s.t, testenv.Passthrough)
-	s.ok(os.WriteFile(s.elsewhere("f"), []byte(longText()), 0o644))
-	mount := s.up.role("mount")
-	before := mount.opens("passthrough", "complete")
-	eventually(s.t, "the cached file is opened by passthrough", func() error {
-		s.ok(s.shows("f", longText()))
-		if mount.opens("passthrough", "complete") == before {
-			return errors.New("it was not")
-		}
-		return nil
-	})
-	reader := s.open("f", os.O_RDONLY, "")
-	s.ok(s.open("f", os.O_WRONLY, "changed").Close())
-	s.has("f", "changed"+longText()[7:])
-	s.reads(reader, longText())
-	if n := mount.metric("millrace_fuse_passthrough_outdated_total"); n != 1 {
-		s.t.Errorf("%d files are counted as outdated", n)
-	}
-
-	later := s.open("f", os.O_RDONLY, "")
-	s.open("f", os.O_WRONLY, "CHANGED")
-	s.reads(later, "CHANGED"+longText()[7:])
 }
 
 func nativeReadOnlyMount(s *site) {

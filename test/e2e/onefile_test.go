@@ -29,7 +29,7 @@ func descriptorsShareOneFile(s *site) {
 	seed, steps := fmt.Sprint(testmode.Seed(s.t)), testmode.Bulk(s.t, 240, 6000)
 	s.script("python3", "differential.py", seed, fmt.Sprint(steps), s.path("one"))
 	s.script("python3", "differential.py", seed, fmt.Sprint(steps/4), s.path("two"), s.elsewhere("two"))
-	s.script("python3", "differential.py", "--written-once", seed, fmt.Sprint(steps), s.mountAgain("passthrough=off").path("copied"))
+	s.script("python3", "differential.py", "--written-once", seed, fmt.Sprint(steps), s.path("large"))
 }
 
 func librariesShareFiles(s *site) {
@@ -158,10 +158,11 @@ func readersOutliveEdits(s *site) {
 	}
 }
 
-// largeLogIsFollowed: a file is passed through only when its writer has closed it.
+// largeLogIsFollowed: a file without write bits is passed through only when its writer has closed it.
 func largeLogIsFollowed(s *site) {
 	testenv.Require(s.t, testenv.Passthrough)
 	log, mount := s.openElsewhere("log", os.O_WRONLY|os.O_CREATE|os.O_SYNC), s.up.role("mount")
+	s.ok(log.Chmod(0o444))
 	s.write(log, longText())
 	s.ok(s.shows("log", longText()))
 	tail := s.open("log", os.O_RDONLY, "")

@@ -22,6 +22,7 @@ func TestFilesAreWritten(t *testing.T) {
 		"unlink": openFilesAreRemoved, "tree": busyTreeIsRenamed, "replace": replacedUnderReaders,
 		"identity": filesStayThemselves, "attributes": attributesChange, "users": otherUsersWrite, "refusals": someCallsAreRefused,
 		"links": linksToDirectoriesStayLinks, "lock-counter": lockedCounterLosesNothing, "lock-names": locksBelongToFiles,
+		"flock-reader": readersCountUnderFlock, "lock-replaced": replacedObjectsAreLocked, "queue": long(queueIsListedWhole),
 		"lock-failure": locksOutliveFailedCommits, "lock-waiters": lockWaitersEnd,
 	}, "--mount-opt", "allow_other")
 }

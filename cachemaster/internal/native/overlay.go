@@ -23,7 +23,9 @@ func (o Overlay) Find(m fsm.Mount, p string) (namespace.Held, error) {
 
 func (s *Service) findFor(l access.Level, m fsm.Mount, p string) (h namespace.Held, _ error) {
 	err := s.Store.Trees(func(t *tree.Tx) error {
-		h = find(t, l, m.ID, p)
+		if h = find(t, l, m.ID, p); h.Info.Type != ufs.Dir && (h.Pending || h.New) {
+			return s.Uploader.CheckCompared(t, m)
+		}
 		return nil
 	})
 	return h, err
@@ -93,6 +95,9 @@ func (o Overlay) Keys(m fsm.Mount, dir string, opts ufs.ListOptions, after strin
 		return nil, nil
 	}
 	err := o.Store.Trees(func(t *tree.Tx) error {
+		if err := o.Uploader.CheckCompared(t, m); err != nil {
+			return err
+		}
 		page, from = keysFrom(t, m.ID, dir, opts, max(from, prefix), nil)
 		for from != "" {
 			page, from = keysFrom(t, m.ID, dir, opts, from, page)

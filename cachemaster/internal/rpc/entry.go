@@ -53,7 +53,7 @@ func (d *Deps) describe(f *namespace.File, withTicket bool, key []byte) (*api.En
 	}
 	e.MtimeMs, e.MtimeRest = wire.MTime(mtime)
 	if writable := ufs.Writable(f.Mount.Options); writable || f.Mount.Tree() != nil || f.Info.Attr.IsIndexed() {
-		e.WriteBack = f.Mount.Back != nil
+		e.WriteBack, e.ReadOnlyStore = f.Mount.Back != nil, !writable
 		e.Attr, e.StrictAttr = wire.FromAttr(f.Info.Attr), namespace.StrictAttr(f.Mount)
 		e.Writable = writable && !e.GetAttr().GetInode().GetReadOnly()
 		if a := f.Info.Attr; a != nil && a.Link != "" && (d.Security.On() || a.Trust == attr.Inert) {

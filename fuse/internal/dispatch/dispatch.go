@@ -67,7 +67,7 @@ func (d *dispatcher) Open(cancel <-chan struct{}, in *gofuse.OpenIn, out *gofuse
 // opened follows each request that opens a file.
 func (d *dispatcher) opened(in *gofuse.InHeader, out *gofuse.OpenOut, status gofuse.Status) gofuse.Status {
 	if status == gofuse.OK {
-		d.Files.Record(out.Fh, in.Unique)
+		d.Files.Opened(out.Fh, in)
 	}
 	return status
 }

@@ -74,6 +74,7 @@ func (d *dispatcher) CopyFileRange(_ <-chan struct{}, in *gofuse.CopyFileRangeIn
 	if status = cmp.Or(fromStatus, status); status != gofuse.OK {
 		return 0, status
 	}
+	from.Ops.Refresh()
 	if file, ok := to.Ops.(extents); ok && to.Writes {
 		return file.CopyFrom(from.Ops, in)
 	}

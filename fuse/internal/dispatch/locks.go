@@ -9,6 +9,7 @@ import (
 
 	"millrace/fuse/internal/locktable"
 	"millrace/fuse/internal/openfile"
+	"millrace/fuse/internal/procstatus"
 	"millrace/internal/errs"
 	"millrace/internal/filelock"
 )
@@ -19,7 +20,14 @@ import (
 // lockedFile is the locktable.Descriptor of an open file.
 type lockedFile struct{ *openfile.Handle }
 
-func (l lockedFile) Refresh(flock bool) error { return errorOf(l.Ops.MoveToNewest(flock)) }
+// Refresh lets `flock FILE COMMAND` lock an outdated descriptor. It reads nothing, and its command opens the file again.
+func (l lockedFile) Refresh() error {
+	err := errorOf(l.Ops.MoveToNewest())
+	if errors.Is(err, syscall.ESTALE) && procstatus.Command(l.Opener) == "flock" {
+		return nil
+	}
+	return err
+}
 
 // Commit is an fsync, but not for a mere reader: somebody who ignores locks may be halfway.
 func (l lockedFile) Commit(exclusive bool) error {

@@ -45,9 +45,9 @@ func (w walIndex) Database() (locktable.Key, bool) {
 	return locktable.Key{}, false
 }
 
-func (w walIndex) Refresh(flock bool) (err error) {
+func (w walIndex) Refresh() (err error) {
 	for h := range w.handles() {
-		if failed := (lockedFile{h}).Refresh(flock); h.Writes || !w.writes || h.Locks.Load() != nil { // else it is a backup's, say
+		if failed := (lockedFile{h}).Refresh(); h.Writes || !w.writes || h.Locks.Load() != nil { // else it is a backup's, say
 			err = cmp.Or(err, failed)
 		}
 	}

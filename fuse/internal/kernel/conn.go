@@ -12,6 +12,7 @@ type Server interface {
 	UnregisterBackingFd(id int32) syscall.Errno
 	EntryNotify(parent uint64, name string) gofuse.Status
 	InodeNotify(node uint64, off, length int64) gofuse.Status
+	InodeNotifyStoreCache(node uint64, off int64, data []byte) gofuse.Status
 }
 
 // Conn is the connection to the kernel. Its fields are set before the first request.

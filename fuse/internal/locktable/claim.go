@@ -42,8 +42,8 @@ type claimedLock struct {
 // unused is the Descriptor of a lock that protects no bytes.
 type unused struct{}
 
-func (unused) Refresh(bool) error { return nil }
-func (unused) Commit(bool) error  { return nil }
+func (unused) Refresh() error    { return nil }
+func (unused) Commit(bool) error { return nil }
 
 // index returns nil unless the request needs a claim.
 func (f *File) index(r *Request) WALIndex {

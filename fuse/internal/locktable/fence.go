@@ -32,8 +32,7 @@ type process struct {
 }
 
 func processOf(pid, uid uint32) process {
-	command, _ := os.ReadFile(fmt.Sprintf("/proc/%d/comm", pid))
-	return process{pid: pid, uid: uid, sid: sidOf(pid), command: strings.TrimSuffix(string(command), "\n")}
+	return process{pid: pid, uid: uid, sid: sidOf(pid), command: procstatus.Command(pid)}
 }
 
 // sidOf returns the session ID of a thread; 0 if it is not known.

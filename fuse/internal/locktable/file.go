@@ -25,7 +25,7 @@ const maxChain = 10
 // Descriptor keeps an open file coherent with its locks. It is used for shared files alone.
 type Descriptor interface {
 	// Refresh brings it to the newest version after a lock was granted. An error takes the lock back.
-	Refresh(flock bool) error
+	Refresh() error
 	// Commit stores what was written before a lock is given up or weakened.
 	Commit(exclusive bool) error
 }
@@ -328,7 +328,7 @@ func (f *File) grant(h *holder, r *Request) (bool, error) {
 		}
 	}
 	if h.isPublished() && !before.Covers(r.Range) {
-		if err := r.Descriptor.Refresh(r.Flock); err != nil {
+		if err := r.Descriptor.Refresh(); err != nil {
 			h.shrink(common(before, after))
 			return false, err
 		}

@@ -95,7 +95,7 @@ func (m masters) Test(ctx context.Context, l client.Lock, wait bool) (at *filelo
 	}
 }
 
-func (r *rig) Refresh(bool) (err error) {
+func (r *rig) Refresh() (err error) {
 	r.with(func() { r.events, err = append(r.events, "refresh"), r.refreshing })
 	return err
 }

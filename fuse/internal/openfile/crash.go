@@ -12,7 +12,6 @@ import (
 type Place struct {
 	Owner                uint64 // a tree node, or the opening of a path node; their IDs differ
 	Path                 string
-	Opener               uint32
 	Borrowed, HoldsDraft bool
 }
 
@@ -24,9 +23,17 @@ type HandleRecord struct {
 	HasFile bool
 }
 
-// Record enters a handle into the ledger, before the request that has opened it is answered.
-func (t *Table) Record(id, request uint64) {
-	if h, ok := t.Get(id); ok && t.Ledger != nil {
+// Opened comes before the request that has opened a handle is answered.
+func (t *Table) Opened(id uint64, request *gofuse.InHeader) {
+	if h, ok := t.Get(id); ok {
+		h.Opener = request.Pid
+		t.record(h, id, request.Unique)
+	}
+}
+
+// record enters a handle into the ledger.
+func (t *Table) record(h *Handle, id, request uint64) {
+	if t.Ledger != nil {
 		r := HandleRecord{h.Ops.Record(), h.describe(id), h.File != nil}
 		r.Handle.Request = request
 		var s ledger.Slot

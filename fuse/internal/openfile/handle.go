@@ -27,6 +27,7 @@ type Handle struct {
 	DropPages bool
 	// EmptiedBy is the process that made or emptied the file, by this open or one before it; else 0.
 	EmptiedBy uint32
+	Opener    uint32 // the thread
 
 	Locks atomic.Pointer[locktable.File] // set by its first request for a lock
 
@@ -49,20 +50,27 @@ func (h *Handle) End() {
 
 // Ops is what the kinds of nodes do differently with an open file.
 type Ops interface {
+	ReadOps
 	WriteOps
 	LockOps
 
 	// Path names the file in the namespace.
 	Path() string
-	Read(cancel <-chan struct{}, in *gofuse.ReadIn, buf []byte) (gofuse.ReadResult, gofuse.Status)
-	// VersionGone is called when Table.Read finds that. It reports whether the READ will be repeated.
-	VersionGone() (repeated bool)
 	// Fsync commits what anybody has written, also if this descriptor only reads.
 	Fsync() gofuse.Status
 	// Record enters the open node into the ledger.
 	Record() Place
 	// Release ends the descriptor. The last writer's commits what is left.
 	Release()
+}
+
+// ReadOps say which bytes a descriptor reads.
+type ReadOps interface {
+	Read(cancel <-chan struct{}, in *gofuse.ReadIn, buf []byte) (gofuse.ReadResult, gofuse.Status)
+	// Refresh has the kernel's pages show what Read would return.
+	Refresh()
+	// VersionGone is called when Table.Read finds that. It reports whether the READ will be repeated.
+	VersionGone() (repeated bool)
 }
 
 // WriteOps are called only for a Handle that writes.
@@ -90,8 +98,8 @@ type LockOps interface {
 	LockKey() locktable.Key
 	// JoinLocks returns the locks of the file, which the caller leaves in the end.
 	JoinLocks() (*locktable.File, error)
-	// MoveToNewest follows the grant of a lock.
-	MoveToNewest(flock bool) gofuse.Status
+	// MoveToNewest follows the grant of a lock. It is ErrOldVersion if the descriptor would go on reading old bytes.
+	MoveToNewest() gofuse.Status
 	// CommitToUnlock is Fsync, after whose failure those changes are never committed.
 	CommitToUnlock() gofuse.Status
 }

@@ -20,6 +20,7 @@ type SavedHandle struct {
 	ID              uint64
 	File            int
 	Size            int64
+	Opener          uint32
 	Writes, Flushes bool
 	EmptiedBy       uint32
 	Head            []byte // which may be all that is left of the version
@@ -36,18 +37,19 @@ func (h *Handle) Save(id uint64, c Carrier) SavedHandle {
 }
 
 func (h *Handle) describe(id uint64) SavedHandle {
-	return SavedHandle{ID: id, Size: h.Size, Writes: h.Writes, Flushes: h.Flushes, EmptiedBy: h.EmptiedBy}
+	return SavedHandle{ID: id, Size: h.Size, Writes: h.Writes, Flushes: h.Flushes, EmptiedBy: h.EmptiedBy, Opener: h.Opener}
 }
 
 // Restore fills in a handle that has its Ops, and enters it.
 func (t *Table) Restore(h *Handle, s SavedHandle, c Carrier) {
+	h.Opener = s.Opener
 	h.File, h.Size, h.Writes, h.Flushes, h.EmptiedBy = c.File(s.File), s.Size, s.Writes, s.Flushes, s.EmptiedBy
 	if len(s.Head) > 0 {
 		h.head.bytes, h.head.pool = t.heads.get(int64(len(s.Head))), &t.heads
 		copy(*h.head.bytes, s.Head)
 	}
 	t.Put(s.ID, h)
-	t.Record(s.ID, s.Request)
+	t.record(h, s.ID, s.Request)
 }
 
 // SavedDraft is a Draft in a handover.

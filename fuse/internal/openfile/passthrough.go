@@ -30,7 +30,7 @@ const (
 	NotAlone     Reason = "not_alone"     // the local file holds more than this version
 	OpenBefore   Reason = "open_before"   // somebody has it open in the copy mode
 	Empty        Reason = "empty"
-	Following    Reason = "following" // a file of a tree that is small, or is changed in place
+	Following    Reason = "following" // a mount may change the file in place, or a lock may move the descriptor
 	Unasked      Reason = "no_open"   // by the option: the kernel tells of no opens
 )
 

@@ -110,6 +110,10 @@ func (f *FS) GetAttr(cancel <-chan struct{}, in *gofuse.GetAttrIn, out *gofuse.A
 	if n == nil {
 		return kernel.Retry
 	}
+	o, _ := f.opens.current(n)
+	if mirrored, ok := f.mirrored(o); ok {
+		return f.trees.MirrorAttr(cancel, mirrored, in, out)
+	}
 	status := f.getAttr(cancel, n, in, out)
 	switch {
 	case status == gofuse.ENOENT && f.Look.Writes && !n.dir && !f.Retries.IsRepeated(in.Pid, n.path()):

@@ -6,6 +6,8 @@ import (
 
 	"millrace/client"
 	"millrace/fuse/internal/locktable"
+	"millrace/fuse/internal/openfile"
+	"millrace/fuse/internal/pathlock"
 	"millrace/internal/errs"
 )
 
@@ -66,13 +68,42 @@ func (f *FS) carryReaders(paths ...string) {
 			if e, err := f.adopt(target{node: r.node}, r.entry.Tag); err == nil && e.Size == r.entry.Size {
 				f.keepNumber(r.node, e)
 				f.table.relabel(r.node, e)
-				f.readVersion(r.node, r.opening, e)
-				r.opening.inode.Store(e.Inode().Number)
-				f.table.recordOpening(r.node, r.opening)
+				f.mirror(r.node, r.opening, e)
 			}
 		}
 		done()
 	}
+}
+
+// beforeEdit has those who read the object at a path see the changes that this mount is about to make.
+func (f *FS) beforeEdit(p string) {
+	all, done := f.readings(p)
+	defer done()
+	for _, r := range all {
+		if r.opening.inode.Load() == 0 {
+			lock := f.lockPath(pathlock.Change, target{node: r.node})
+			f.carryReaders(lock.Path)
+			lock.Unlock()
+		}
+	}
+}
+
+// mirror has the readers of an object follow the tree's file of e from now on. If they cannot, they keep their
+// version, and their locks are refused once that is outdated.
+func (f *FS) mirror(n *node, o *opening, e *client.Entry) {
+	if o.inode.CompareAndSwap(0, e.Inode().Number) && !o.backing.IsSet() && !o.gone.Load() {
+		fh, _ := f.trees.OpenMirror(e, n.id)
+		o.mirror.Store(fh)
+	}
+	f.table.recordOpening(n, o)
+}
+
+// mirrored returns the descriptor of the tree by which an opening is read, if it has one. o may be nil.
+func (f *FS) mirrored(o *opening) (*openfile.Handle, bool) {
+	if o == nil || o.mirror.Load() == 0 {
+		return nil, false
+	}
+	return f.Files.Get(o.mirror.Load())
 }
 
 // dropPathName has the kernel look the name of an object up again that has entered the tree. That
@@ -98,8 +129,7 @@ func (f *FS) joinObject(o *openFile) (*locktable.File, error) {
 	}
 	if inode.Load() == 0 && !n.removed.Load() { // it has other bytes by now
 		if e, err := f.adopt(target{node: n}, ""); err == nil {
-			inode.CompareAndSwap(0, e.Inode().Number)
-			f.table.recordOpening(n, o.opening)
+			f.mirror(n, o.opening, e)
 		} else if errs.KindOf(err) != errs.NotFound {
 			return nil, err
 		}

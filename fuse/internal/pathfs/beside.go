@@ -27,7 +27,7 @@ func (f *FS) openBeside(ctx context.Context, n *node) *openFile {
 	}
 	o := f.newFile(n, nil, e.Size)
 	o.opening = with
-	if !with.backing.IsSet() && o.Size > 0 && with.source.Load() == nil {
+	if !with.backing.IsSet() && o.Size > 0 && with.source.Load() == nil && with.mirror.Load() == 0 {
 		file, err := f.OpenEntry(ctx, e)
 		if err != nil {
 			return nil
@@ -105,7 +105,7 @@ func (p *openings) oust(n *node, e *client.Entry, asked time.Time) {
 	s := p.table.lock(n)
 	defer s.mu.Unlock()
 	o, checked := n.opening, p.table.epoch.Moment(asked)
-	if n.is(e) || n.idle() || n.checked > checked || o.backing.IsSet() || o.source.Load() != nil {
+	if n.is(e) || n.idle() || n.checked > checked || o.backing.IsSet() || o.source.Load() != nil || o.mirror.Load() != 0 {
 		return // it has changed meanwhile
 	}
 	o.gone.Store(true)

@@ -11,11 +11,11 @@ import (
 
 // openingRecord is in the ledger while an opening has descriptors.
 type openingRecord struct {
-	ID, Node, Inode uint64
-	Entry           *client.Entry
-	Backing         int32
-	DraftIno        uint64               // 0 without a draft
-	Preserved       *client.WriterRecord // see Through.preserve
+	ID, Node, Inode, Mirror uint64
+	Entry                   *client.Entry
+	Backing                 int32
+	DraftIno                uint64               // 0 without a draft
+	Preserved               *client.WriterRecord // see Through.preserve
 
 	Gone, Direct, Apart, ReadsWriter bool
 }
@@ -48,7 +48,7 @@ func (t *table) recordOpeningLocked(n *node, o *opening) {
 	} else if o.id == 0 {
 		o.id = t.lastOpening.Add(1)
 	}
-	r := openingRecord{ID: o.id, Node: n.id, Inode: o.inode.Load(), Entry: o.entry, Backing: o.backing.ID(), Gone: o.gone.Load(), Direct: o.direct}
+	r := openingRecord{ID: o.id, Node: n.id, Inode: o.inode.Load(), Mirror: o.mirror.Load(), Entry: o.entry, Backing: o.backing.ID(), Gone: o.gone.Load(), Direct: o.direct}
 	if d := o.draft; d != nil {
 		r.DraftIno, r.Apart, r.Entry = d.ino, d.apart, cmp.Or(d.writer.Entry(), o.entry)
 	} else if s := o.source.Load(); s != nil {
@@ -110,7 +110,7 @@ func Recover(from *openfile.Recovery) Saved {
 }
 
 func (r *openingRecord) recover(from *openfile.Recovery) savedOpening {
-	s := savedOpening{Node: r.Node, Inode: r.Inode, Entry: r.Entry, Backing: r.Backing, Gone: r.Gone, Direct: r.Direct, Lasting: true}
+	s := savedOpening{Node: r.Node, Inode: r.Inode, Mirror: r.Mirror, Entry: r.Entry, Backing: r.Backing, Gone: r.Gone, Direct: r.Direct, Lasting: true}
 	d := &savedDraft{Ino: r.DraftIno, Apart: r.Apart}
 	switch {
 	case r.DraftIno != 0:

@@ -31,7 +31,8 @@
 //   - An inode number belongs to a version, and is the same on every host and in every run: a new
 //     version looks like a file that was renamed over the old one. A file that this mount changes
 //     keeps its number.
-//   - An open file reads one version, or fails with ESTALE. An OPEN answers ESTALE only to make the
+//   - An open file reads one version, or fails with ESTALE, until it takes a lock: then it moves to the newest
+//     one, or the lock fails (locks.go). An OPEN answers ESTALE only to make the
 //     kernel look the whole path up again, unseen by the program, and not twice to the same thread
 //     (beside.go, overlay.go).
 //   - The first OPEN of a version checks that its bytes can be read, because the cached
@@ -62,6 +63,6 @@
 //   - The holder of a path lock never waits for the kernel's lock of a directory. A change that
 //     waits for other mounts holds a path lock, which is how invalidate.go knows of it.
 //   - An object enters the tree before it is written, linked, locked or given attributes. Its path node
-//     stays for those who hold it, shows the same inode number, and sends opens to the tree node.
+//     stays for those who hold it, mirrors the tree node for those who read it, and sends opens there.
 //   - Of a file in the tree, the name cache knows only that it exists.
 package pathfs

@@ -8,6 +8,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"millrace/block"
+	"millrace/fuse/internal/kernel"
 	"millrace/fuse/internal/openfile"
 	"millrace/fuse/internal/pathlock"
 	"millrace/internal/errs"
@@ -15,7 +16,7 @@ import (
 )
 
 // openFile is an open descriptor of a path node, and implements openfile.Ops. A reader is of one
-// version for its life, also when its node goes on to another.
+// version, also when its node goes on to another, until it takes a lock or mirrors a file of a tree.
 type openFile struct {
 	openfile.Handle
 	fs      *FS
@@ -23,7 +24,7 @@ type openFile struct {
 	opening *opening // nil where the kernel tells of no opens
 	// draft is what the descriptor holds, if it may write or has made the file.
 	draft   *draft
-	hasRead atomic.Bool // in a writable mount
+	hasRead atomic.Bool
 }
 
 // newFile returns a descriptor that reads file, which may be nil.
@@ -46,10 +47,10 @@ func (o *openFile) Path() string { return o.node.path() }
 // Read is repeated if it has failed while this mount gave the file another source.
 func (o *openFile) Read(cancel <-chan struct{}, in *gofuse.ReadIn, buf []byte) (gofuse.ReadResult, gofuse.Status) {
 	f := o.fs
-	if f.Through == nil {
-		return o.readFrom(nil, cancel, in, buf)
-	}
-	for o.hasRead.Store(true); ; {
+	for first := !o.hasRead.Swap(true); ; first = false {
+		if mirrored, ok := f.mirrored(o.opening); ok {
+			return mirrored.Ops.Read(cancel, in, buf)
+		}
 		s := o.opening.source.Load()
 		res, status := o.readFrom(s, cancel, in, buf)
 		if status == gofuse.OK {
@@ -57,11 +58,20 @@ func (o *openFile) Read(cancel <-chan struct{}, in *gofuse.ReadIn, buf []byte) (
 		}
 		if v, _ := f.table.state(o.node); v.draft != nil {
 			f.Through.checkWriter(v.draft)
+			if first && status == kernel.Retry && f.Through.moveUnread(o, v.draft) {
+				continue
+			}
 		}
 		f.paths.AwaitMove(o.Path())
-		if o.opening.source.Load() == s {
+		if _, ok := f.mirrored(o.opening); !ok && o.opening.source.Load() == s {
 			return nil, status
 		}
+	}
+}
+
+func (o *openFile) Refresh() {
+	if mirrored, ok := o.fs.mirrored(o.opening); ok {
+		mirrored.Ops.Refresh()
 	}
 }
 

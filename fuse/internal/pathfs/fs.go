@@ -3,11 +3,15 @@ package pathfs
 import (
 	"time"
 
+	lru "github.com/hashicorp/golang-lru/v2"
+
 	"millrace/client"
 	"millrace/fuse/internal/pathlock"
 	"millrace/fuse/internal/shared"
 	"millrace/fuse/internal/treefs"
 )
+
+const maxLockedPaths = 1024
 
 // FS answers the requests that read path nodes, and implements dispatch.Nodes.
 type FS struct {
@@ -24,7 +28,8 @@ type FS struct {
 	drafts   draftSet
 	touched  touchedDirs
 	overlays overlays
-	unopened *unopened // nil if the kernel tells of opens
+	locked   *lru.Cache[string, struct{}] // the paths that were locked last
+	unopened *unopened                    // nil if the kernel tells of opens
 }
 
 // New returns the path nodes of a mount. c is nil if that is read-only, and trees may be.
@@ -32,9 +37,10 @@ func New(s *shared.State, root *client.Entry, c Client, trees *treefs.FS) *FS {
 	t := newTable(root)
 	f := &FS{
 		State: s, trees: trees, table: t, touched: newTouchedDirs(),
-		opens:    &openings{State: s, table: t, relookups: make(chan *node, maxRelookups)},
+		opens:    &openings{State: s, table: t, trees: trees, relookups: make(chan *node, maxRelookups)},
 		dentries: &invalidator{State: s, table: t, trees: trees},
 	}
+	f.locked, _ = lru.New[string, struct{}](maxLockedPaths) // fails for a size below one only
 	t.ledger, f.dentries.absences.ledger = s.Ledger, s.Ledger
 	f.Entries.Put(root, time.Now())
 	if s.NoOpen {
@@ -44,7 +50,7 @@ func New(s *shared.State, root *client.Entry, c Client, trees *treefs.FS) *FS {
 		f.Through = newThrough(f, c)
 	}
 	if trees != nil {
-		trees.DropFileName = f.dentries.dropFileName
+		trees.DropFileName, trees.BeforeEdit = f.dentries.dropFileName, f.beforeEdit
 		if c != nil {
 			f.Back = &Back{w: f.Through, t: trees}
 		}

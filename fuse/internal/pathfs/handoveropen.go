@@ -10,7 +10,7 @@ import (
 
 // savedOpening is an opening in a handover, with its descriptors.
 type savedOpening struct {
-	Node, Inode           uint64
+	Node, Inode, Mirror   uint64
 	Entry                 *client.Entry
 	Count, Lost           int
 	Backing               int32
@@ -48,7 +48,7 @@ func (f *FS) saveOpenings(c openfile.Carrier) (all []savedOpening, forgotten map
 	forgotten = make(map[*node]bool)
 	for o, n := range nodes {
 		s := savedOpening{
-			Node: n.id, Inode: o.inode.Load(), Backing: o.backing.ID(), Gone: o.gone.Load(), Handles: handles[o],
+			Node: n.id, Inode: o.inode.Load(), Mirror: o.mirror.Load(), Backing: o.backing.ID(), Gone: o.gone.Load(), Handles: handles[o],
 			Entry: o.entry, Count: o.count, Lost: o.lost, Lasting: o.lasting, Direct: o.direct,
 		}
 		if from := o.source.Load(); from != nil {
@@ -68,11 +68,23 @@ func (f *FS) saveOpenings(c openfile.Carrier) (all []savedOpening, forgotten map
 	return all, forgotten
 }
 
+// AttachMirrors follows the Restore of both kinds of node.
+func (f *FS) AttachMirrors() {
+	seen := make(map[*opening]bool)
+	for _, h := range f.Files.All() {
+		if o, ok := h.Ops.(*openFile); ok && !seen[o.opening] {
+			seen[o.opening] = true
+			f.trees.AttachMirror(o.opening.mirror.Load(), o.node.id)
+		}
+	}
+}
+
 func (f *FS) restoreOpening(n *node, s savedOpening, c openfile.Carrier) {
 	o := &opening{
 		entry: s.Entry, count: s.Count, lost: s.Lost, lasting: s.Lasting, direct: s.Direct, backing: openfile.InheritedBacking(s.Backing),
 	}
 	o.inode.Store(s.Inode)
+	o.mirror.Store(s.Mirror)
 	if o.gone.Store(s.Gone); !s.Gone {
 		n.opening = o
 	}

@@ -1,6 +1,9 @@
 package pathfs
 
 import (
+	"context"
+	"time"
+
 	gofuse "github.com/hanwen/go-fuse/v2/fuse"
 
 	"millrace/client"
@@ -9,6 +12,7 @@ import (
 	"millrace/fuse/internal/openfile"
 	"millrace/fuse/internal/pathlock"
 	"millrace/internal/errs"
+	"millrace/internal/wait"
 )
 
 // What locks mean for an open file: which file it is, and how it gets to see what the last holder
@@ -33,9 +37,7 @@ func (o *openFile) JoinLocks() (*locktable.File, error) {
 		return f.joinObject(o)
 	}
 	defer f.lockPath(pathlock.Read, target{node: o.node}).Unlock()
-	if f.Through != nil {
-		f.Through.locked.Add(o.Path(), struct{}{})
-	}
+	f.locked.Add(o.Path(), struct{}{})
 	v, _ := f.table.state(o.node)
 	return f.Locks.Join(o.LockKey(), v.Writable || v.draft != nil), nil
 }
@@ -45,54 +47,81 @@ func (w *Through) isLocked(n *node) bool {
 	return w.Locks.Find(n.lockKey()) != nil || w.locked.Contains(n.path())
 }
 
-func (o *openFile) MoveToNewest(flock bool) gofuse.Status {
-	if o.opening.inode.Load() != 0 {
-		o.fs.trees.ExpireAnswers()
+func (o *openFile) MoveToNewest() gofuse.Status {
+	f, n := o.fs, o.node
+	if mirrored, ok := f.mirrored(o.opening); ok {
+		return mirrored.Ops.MoveToNewest()
 	}
-	if w := o.fs.Through; w != nil {
-		return w.moveToNewest(o, flock)
-	}
-	return o.fs.checkReader(o, flock)
-}
-
-// checkReader follows the grant of a lock to a reader, which cannot move. If it is behind, a lock of
-// fcntl(2) is refused, which protects databases; one of flock(2) is not, since `flock FILE command`
-// opens the file again.
-func (f *FS) checkReader(o *openFile, flock bool) gofuse.Status {
-	if flock || o.node.removed.Load() {
-		return gofuse.OK
-	}
-	v, _ := f.table.state(o.node)
-	e, err := f.Client.Stat(f.Req.Life, o.node.path(), client.StatOptions{})
-	if errs.KindOf(err) == errs.NotFound {
-		return gofuse.OK
-	} else if err == nil && e.Size+v.size > 0 && fileattr.DerivedNumber(e) != v.ino {
-		f.Entries.Drop(e.Path)
-		err = openfile.ErrOldVersion
-	}
-	return f.Faults.Status("lock", o.node.path(), err)
-}
-
-func (w *Through) moveToNewest(o *openFile, flock bool) (status gofuse.Status) {
-	n := o.node
-	lock := w.lockPath(pathlock.Change, target{node: n})
+	lock := f.lockPath(pathlock.Change, target{node: n})
 	var moved bool
-	switch v, _ := w.table.state(n); {
-	case v.draft != nil && v.draft.superseded.Load() && !flock:
-		status = w.Faults.Status("lock", lock.Path, openfile.ErrOldVersion)
-	case v.draft == nil || n.removed.Load():
-		status = w.checkReader(o, flock)
+	var err error
+	switch v, _ := f.table.state(n); {
+	case v.draft != nil && v.draft.superseded.Load():
+		err = openfile.ErrOldVersion
+	case n.removed.Load():
+	case v.draft == nil:
+		moved, err = f.moveReaders(o)
 	default:
-		var err error
-		moved, err = w.refreshDraft(v.draft)
-		status = w.Faults.Status("lock", lock.Path, err)
+		moved, err = f.Through.refreshDraft(v.draft)
 	}
 	if lock.Unlock(); moved {
-		w.Kernel.DropPages(n.id)
-	} else if w.mayBeMisnamed(n) {
-		w.dentries.dropName(n.path())
+		f.Kernel.DropPages(n.id)
+	} else if f.Through != nil && f.Through.mayBeMisnamed(n) {
+		f.dentries.dropName(n.path())
 	}
-	return status
+	return f.Faults.Status("lock", n.path(), err)
+}
+
+// moveReaders brings the readers of a node to the newest version, for one of them that has got a lock. They share
+// their pages, so all must be programs that lock the file: others would read bytes of two versions.
+func (f *FS) moveReaders(o *openFile) (moved bool, _ error) {
+	n := o.node
+	v, _ := f.table.state(n)
+	e, err := f.Client.Stat(f.Req.Life, n.path(), client.StatOptions{WithTicket: true})
+	switch {
+	case errs.KindOf(err) == errs.NotFound:
+		return false, nil
+	case err != nil || e.Size+v.size == 0 || fileattr.DerivedNumber(e) == v.ino:
+		return false, err
+	}
+	f.Entries.Drop(e.Path)
+	if o.opening.backing.IsSet() || o.opening.gone.Load() || fileattr.TypeOf(e) != fileattr.TypeFile || !f.awaitLockers(o.opening) {
+		return false, openfile.ErrOldVersion
+	}
+	file, err := f.OpenEntry(f.Req.Life, e)
+	if err != nil {
+		return false, err
+	}
+	o.opening.readFrom(&source{file: file})
+	n.resizing.Store(resizeUnsent)
+	f.table.relabel(n, e)
+	return true, nil
+}
+
+// awaitLockers reports whether all descriptors of an opening have asked for a lock. It gives the others a moment
+// to do that, or to be closed.
+func (f *FS) awaitLockers(of *opening) bool {
+	ctx, cancel := context.WithTimeout(f.Req.Life, closeTimeout)
+	defer cancel()
+	neverLocked := func(h *openfile.Handle) bool {
+		o, ok := h.Ops.(*openFile)
+		return ok && o.opening == of && h.Locks.Load() == nil
+	}
+	for f.Files.Some(neverLocked) {
+		if wait.For(ctx, time.Millisecond) != nil {
+			return false
+		}
+	}
+	return true
+}
+
+// maxLockFile is the size up to which a file that can be replaced is not passed through. It may well be a counter
+// or a lock file, and copying one page costs little.
+const maxLockFile = 4 << 10
+
+// mayPassThrough reports false for a file whose readers may have to move to another version.
+func (f *FS) mayPassThrough(e *client.Entry) bool {
+	return !e.WriteBack && (!e.Writable || e.Size > maxLockFile && !f.locked.Contains(e.Path))
 }
 
 // mayBeMisnamed reports whether the kernel may still have a name for n that another host has taken

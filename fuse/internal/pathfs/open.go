@@ -119,7 +119,7 @@ func (f *FS) openVersion(ctx context.Context, n *node, e *client.Entry) (*openFi
 	}
 	o := f.newFile(n, file, e.Size)
 	var why openfile.Reason
-	if o.opening, why = f.opens.enter(ctx, n, e, file); o.opening == nil {
+	if o.opening, why = f.opens.enter(ctx, n, e, file, f.mayPassThrough(e)); o.opening == nil {
 		f.Files.CloseFile(&o.Handle)
 		return nil, "", nil
 	}

@@ -14,6 +14,7 @@ import (
 	"millrace/client"
 	"millrace/fuse/internal/openfile"
 	"millrace/fuse/internal/shared"
+	"millrace/fuse/internal/treefs"
 	"millrace/internal/ledger"
 )
 
@@ -28,6 +29,7 @@ import (
 type openings struct {
 	*shared.State
 	table *table
+	trees *treefs.FS
 	// relookups are the nodes whose names the kernel should look up again.
 	relookups chan *node
 }
@@ -57,6 +59,8 @@ type opening struct {
 	source atomic.Pointer[source]
 	// inode is what the object has become in a write-back tree; 0 if that is not known.
 	inode atomic.Uint64
+	// mirror is the handle by which that file is read; see treefs.FS.OpenMirror. It changes under the path lock.
+	mirror atomic.Uint64
 
 	// When the node had to go on to another version (oust), those who have it open
 	// at the one before read no more, and those who open it now share no pages with
@@ -77,8 +81,11 @@ func (o *opening) joined() openfile.Reason {
 // enter counts an open of a node at the version of e and says how it is served:
 // by the backing file that the result has, or in the copy mode for that reason.
 // The result is nil if the node shows another version by now.
-func (p *openings) enter(ctx context.Context, n *node, e *client.Entry, file openfile.File) (*opening, openfile.Reason) {
+func (p *openings) enter(ctx context.Context, n *node, e *client.Entry, file openfile.File, mayPass bool) (*opening, openfile.Reason) {
 	off := p.Files.Passthrough.Off()
+	if off == "" && !mayPass {
+		off = openfile.Following
+	}
 	switch o, same := p.join(n, e, off != ""); {
 	case !same:
 		return nil, ""
@@ -168,6 +175,9 @@ func (p *openings) leave(n *node, o *opening) {
 		p.Kernel.DropAttr(n.id)
 	}
 	o.readFrom(nil)
+	if fh := o.mirror.Load(); fh != 0 {
+		p.trees.CloseMirror(fh, n.id)
+	}
 }
 
 // renew sees to it that a node which is open in the copy mode gets a successor

@@ -37,6 +37,19 @@ func (w *Through) revalidate(n *node) (named bool) {
 	return !n.removed.Load()
 }
 
+// moveUnread follows a descriptor's first read, which has found the draft's version replaced. SQLite makes that
+// read without a lock. It reports whether the read is worth another try.
+func (w *Through) moveUnread(o *openFile, d *draft) bool {
+	defer w.lockPath(pathlock.Change, target{node: d.node}).Unlock()
+	othersRead := w.Files.Some(func(h *openfile.Handle) bool { return h != &o.Handle && d.wasReadBy(h) })
+	if _, dirty := d.writer.Progress(); dirty || w.table.draftAt(d.node.path(), false) != d || othersRead && !w.isLocked(d.node) {
+		return false
+	}
+	_, err := w.refreshDraft(d)
+	w.Kernel.DropAttr(d.node.id)
+	return err == nil
+}
+
 // isBehind asks the leader whether a draft without changes has an old version.
 func (w *Through) isBehind(d *draft) bool {
 	base := d.writer.Entry()

@@ -8,14 +8,11 @@ import (
 	"syscall"
 
 	gofuse "github.com/hanwen/go-fuse/v2/fuse"
-	lru "github.com/hashicorp/golang-lru/v2"
 
 	"millrace/client"
 	"millrace/fuse/internal/kernel"
 	"millrace/fuse/internal/pathlock"
 )
-
-const maxLockedPaths = 1024
 
 // Client is what Through needs of fuse.Changer.
 type Client interface {
@@ -36,8 +33,7 @@ type Through struct {
 	*FS
 
 	changer  Client
-	removals atomic.Uint32                // see locktable.Key
-	locked   *lru.Cache[string, struct{}] // the paths that were locked last
+	removals atomic.Uint32 // see locktable.Key
 	// explained has the kinds of unsupported calls that were logged.
 	explained sync.Map
 	abandoned bool // the mount has ended, and commits nothing more
@@ -45,7 +41,6 @@ type Through struct {
 
 func newThrough(f *FS, c Client) *Through {
 	w := &Through{FS: f, changer: c}
-	w.locked, _ = lru.New[string, struct{}](maxLockedPaths) // fails for a size below one only
 	f.dentries.changing = w.paths.Changing
 	return w
 }

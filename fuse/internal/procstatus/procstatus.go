@@ -23,15 +23,21 @@ func ID(thread uint32, field string) (uint32, error) {
 	return uint32(id), err
 }
 
+// Command returns the name of a thread's program; "" if /proc does not show it.
+func Command(thread uint32) string {
+	name, _ := os.ReadFile(fmt.Sprintf("/proc/%d/comm", thread))
+	return strings.TrimSuffix(string(name), "\n")
+}
+
 // Program returns a key that the processes of one command share: their name and process group. It is
 // empty for a thread that /proc does not show.
 func Program(thread uint32) string {
-	name, err := os.ReadFile(fmt.Sprintf("/proc/%d/comm", thread))
-	if err != nil {
+	name := Command(thread)
+	if name == "" {
 		return ""
 	}
 	group, _ := syscall.Getpgid(int(thread)) // one that has ended makes no further calls
-	return string(name) + strconv.Itoa(group)
+	return name + "\n" + strconv.Itoa(group)
 }
 
 // maxSettling bounds the pause after which a thread that has sent a request is expected to sleep.

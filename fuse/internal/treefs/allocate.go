@@ -34,6 +34,7 @@ func (o *openFile) changeRange(op string, pid uint32, change func(rangeChange) g
 	if err != nil {
 		return t.failed(op, n, err)
 	}
+	defer t.dropMirrors(n)
 	n.io.Lock()
 	defer n.io.Unlock()
 	t.follow(n)

@@ -127,7 +127,10 @@ func (t *FS) Permissions(id uint64) (attr.Permissions, gofuse.Status) {
 // GetAttr asks the leader. For a directory or an open file a recent answer does, since the kernel
 // asks after each change in it. For an open file the last one does while there is no leader.
 func (t *FS) GetAttr(cancel <-chan struct{}, in *gofuse.GetAttrIn, out *gofuse.AttrOut) gofuse.Status {
-	n := t.nodes.get(in.NodeId)
+	return t.getAttr(cancel, t.nodes.get(in.NodeId), in, out)
+}
+
+func (t *FS) getAttr(cancel <-chan struct{}, n *node, in *gofuse.GetAttrIn, out *gofuse.AttrOut) gofuse.Status {
 	if n.isLost() {
 		return openfile.LostAttr(in)
 	}

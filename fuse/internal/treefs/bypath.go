@@ -26,7 +26,7 @@ func (t *FS) Serves(e *client.Entry) bool {
 func (t *FS) ReplyRoot(out *gofuse.EntryOut, e *client.Entry) {
 	old := *e
 	old.Asked = time.Time{}
-	n := t.reply(out, &old, false)
+	n := t.reply(out, &old)
 	out.SetEntryTimeout(cacheTimeout)
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -41,8 +41,8 @@ func (t *FS) ReplyFile(out *gofuse.EntryOut, e *client.Entry, asked time.Time, p
 		own.Asked = time.Time{}
 	}
 	name := path.Base(e.Path)
-	sent, toWrite := t.Retries.Expects(pid, name)
-	if n := t.reply(out, &own, toWrite); sent {
+	sent, _ := t.Retries.Expects(pid, name)
+	if n := t.reply(out, &own); sent {
 		t.Retries.Found(pid, name, n.id)
 		t.Retries.Served(pid, e.Path)
 	}
@@ -73,7 +73,7 @@ func (t *FS) ReplyKnown(ctx context.Context, out *gofuse.EntryOut, earlier *clie
 func (t *FS) ReplyListed(out *gofuse.EntryOut, l opendir.Listed) {
 	e := *l.Entry
 	if e.Asked = l.Asked; !e.Dir && !e.IsLink() && t.mayList(&e) && !t.Entries.Outdated(e.Path, false, l.Asked) {
-		t.reply(out, &e, false)
+		t.reply(out, &e)
 	}
 }
 
@@ -90,7 +90,7 @@ func (t *FS) RecheckFiles(notice client.Notice) (suspects []string) {
 }
 
 // ReplyNew answers with the node of a name that this mount has made.
-func (t *FS) ReplyNew(out *gofuse.EntryOut, e *client.Entry) { t.reply(out, e, false) }
+func (t *FS) ReplyNew(out *gofuse.EntryOut, e *client.Entry) { t.reply(out, e) }
 
 // Changed enters a change by this mount of e, which may be nil.
 func (t *FS) Changed(e *client.Entry) { t.did(e) }
@@ -110,7 +110,7 @@ func (t *FS) InodeOf(id uint64) (mount, inode uint64) {
 // OpenBorrowed opens the file of e for a thread that has only a path node of it. The descriptor holds
 // a reference to the tree node, which the kernel may not know.
 func (t *FS) OpenBorrowed(e *client.Entry, in *gofuse.OpenIn, out *gofuse.OpenOut) gofuse.Status {
-	n := t.nodes.refer(e, e.Path, 0, true)
+	n := t.nodes.refer(e, e.Path, 0)
 	o, why, status := t.open(t.Req.Life, n, &in.Caller, in.Flags)
 	if status != gofuse.OK {
 		t.nodes.forget(n, 1)
@@ -152,7 +152,7 @@ func (t *FS) SetAttrIfBorrowed(in *gofuse.SetAttrIn, out *gofuse.AttrOut) (_ gof
 
 // SetAttrOf answers a SETATTR of a path node with the file of e.
 func (t *FS) SetAttrOf(e *client.Entry, in *gofuse.SetAttrIn, out *gofuse.AttrOut) gofuse.Status {
-	n := t.nodes.refer(e, e.Path, 0, true)
+	n := t.nodes.refer(e, e.Path, 0)
 	defer t.nodes.forget(n, 1)
 	defer out.SetTimeout(0)
 	return t.setAttr(n, in, out)

@@ -65,7 +65,7 @@ func (o *openFile) Record() openfile.Place {
 	o.node.io.Lock()
 	defer o.node.io.Unlock()
 	o.fs.recordOpen(o.node)
-	return openfile.Place{Owner: o.node.id, Path: o.path, Opener: o.opener, Borrowed: o.borrowed, HoldsDraft: o.Writes}
+	return openfile.Place{Owner: o.node.id, Path: o.path, Borrowed: o.borrowed, HoldsDraft: o.Writes}
 }
 
 // Recover returns the nodes of a process that has crashed. The kernel may have any size and any pages of them.
@@ -117,7 +117,7 @@ func (r *openRecord) recover(from *openfile.Recovery) *savedOpen {
 		if h.HoldsDraft {
 			s.Draft, d.Holders = d, d.Holders+1
 		}
-		s.Handles = append(s.Handles, savedHandle{Handle: h.Handle, Path: h.Path, Opener: h.Opener, Borrowed: h.Borrowed, Reads: !h.HasFile && !h.HoldsDraft})
+		s.Handles = append(s.Handles, savedHandle{Handle: h.Handle, Path: h.Path, Borrowed: h.Borrowed, Reads: !h.HasFile && !h.HoldsDraft})
 	}
 	if lost && s.Draft != nil { // so reads and a rename fail too
 		d.Wrote, s.Unsaved = true, &savedChanges{Size: s.Version.Size, MTime: s.Version.MTime, Lost: true}

@@ -50,7 +50,7 @@ func (t *FS) CreateWith(in *gofuse.CreateIn, dir, name string, out *gofuse.Creat
 	if status != gofuse.OK {
 		return status
 	}
-	n := t.reply(&out.EntryOut, e, kernel.Writes(flags))
+	n := t.reply(&out.EntryOut, e)
 	o, why, err := t.enter(t.Req.Life, n, e, &in.Caller, flags, true)
 	if err != nil {
 		t.nodes.forget(n, 1)

@@ -71,7 +71,7 @@ func (d openDir) Describe(l opendir.Listed) gofuse.DirEntry { return d.fs.Descri
 // Refer gives no node in a misnamed directory, where the kernel would have it at the old path.
 func (d openDir) Refer(l opendir.Listed, out *gofuse.EntryOut) {
 	if d.fs.mayList(l.Entry) && !d.fs.mayBeMisnamed(d.node, path.Dir(l.Entry.Path), time.Now()) {
-		d.fs.reply(out, l.Entry, false)
+		d.fs.reply(out, l.Entry)
 	}
 }
 

@@ -19,16 +19,20 @@ type openFile struct {
 	node     *node
 	path     string           // at which it was opened
 	backing  openfile.Backing // the node's
-	opener   uint32           // the thread
 	borrowed bool             // see OpenBorrowed
 }
 
 // opened returns the descriptor by which attributes are set; nil if they are set by name, or it is of a path node.
-func (t *FS) opened(in *gofuse.SetAttrIn) (o *openFile) {
+func (t *FS) opened(in *gofuse.SetAttrIn) *openFile {
 	if in.Valid&gofuse.FATTR_FH == 0 {
 		return nil
 	}
-	if h, ok := t.Files.Get(in.Fh); ok {
+	return t.descriptor(in.Fh)
+}
+
+// descriptor returns nil unless the handle is open, and of a tree node.
+func (t *FS) descriptor(fh uint64) (o *openFile) {
+	if h, ok := t.Files.Get(fh); ok {
 		o, _ = h.Ops.(*openFile)
 	}
 	return o
@@ -39,12 +43,13 @@ func (o *openFile) Path() string { return o.path }
 func (o *openFile) Write(in *gofuse.WriteIn, data []byte) (int, gofuse.Status) {
 	t, n, writer := o.fs, o.node, in.Pid
 	if in.WriteFlags&gofuse.WRITE_CACHE != 0 { // pages of a mapping, which a thread of the kernel may write
-		writer = o.opener
+		writer = o.Opener
 	}
 	fence, err := t.fence(writer)
 	if err != nil {
 		return 0, t.failed("write", n, err)
 	}
+	defer t.dropMirrors(n)
 	n.io.Lock()
 	defer n.io.Unlock()
 	if t.follow(n); in.WriteFlags&gofuse.WRITE_KILL_SUIDGID != 0 {

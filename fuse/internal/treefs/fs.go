@@ -2,6 +2,7 @@ package treefs
 
 import (
 	"context"
+	"errors"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -37,6 +38,8 @@ type FS struct {
 	// DropFileName has the kernel forget a name in a directory that is a path node. It is set before
 	// the first request.
 	DropFileName func(p string)
+	// BeforeEdit is called, without any lock, before a file of write-back is opened for writing. It is set likewise.
+	BeforeEdit func(p string)
 
 	Leader   *client.Trees
 	nodes    *table
@@ -78,6 +81,7 @@ func (t *FS) Start() {
 	t.Req.Background(t.run)
 	t.Req.Background(t.cutOff)
 	t.Req.Background(t.answers.run)
+	t.Req.Background(t.keepFresh)
 }
 
 // Has reports whether a node is a tree node.
@@ -102,7 +106,11 @@ func (t *FS) status(op string, n *node, err error) gofuse.Status {
 		}
 		return kernel.Retry // it was removed by another host
 	}
-	return t.Faults.Status(op, n.path(), err)
+	status := t.Faults.Status(op, n.path(), err)
+	if errors.Is(err, syscall.ETXTBSY) {
+		return gofuse.Status(syscall.ETXTBSY)
+	}
+	return status
 }
 
 // Lookup implements dispatch.Nodes.
@@ -113,7 +121,7 @@ func (t *FS) Lookup(cancel <-chan struct{}, in *gofuse.InHeader, name string, ou
 	}
 	ctx, came := t.Req.Context(cancel, in.Pid), time.Now()
 	defer ctx.End()
-	sent, toWrite := t.Retries.Expects(in.Pid, name)
+	sent, _ := t.Retries.Expects(in.Pid, name)
 	e, dirPath, err := t.Leader.Lookup(ctx, dir.child(name))
 	if err != nil {
 		return t.status("lookup", dir, err)
@@ -128,7 +136,7 @@ func (t *FS) Lookup(cancel <-chan struct{}, in *gofuse.InHeader, name string, ou
 		t.replyMisnamed(out, e, dir, name)
 		t.Retries.Arrived(in.Pid, name, out.NodeId) // this is no retry, so what an earlier one has left is void
 	default:
-		if n := t.reply(out, e, toWrite); sent {
+		if n := t.reply(out, e); sent {
 			t.Retries.Found(in.Pid, name, n.id)
 		}
 	}
@@ -137,18 +145,18 @@ func (t *FS) Lookup(cancel <-chan struct{}, in *gofuse.InHeader, name string, ou
 
 // reply answers with the node for an entry. The names of links are not cached: an OPEN could not
 // tell which of them led to it.
-func (t *FS) reply(out *gofuse.EntryOut, e *client.Entry, toWrite bool) *node {
+func (t *FS) reply(out *gofuse.EntryOut, e *client.Entry) *node {
 	named := t.answers.validity(e)
 	if e.IsLink() || !e.Dir && e.Inode().Links > 1 {
 		named = 0
 	}
-	return t.replyAt(out, e, e.Path, named, toWrite)
+	return t.replyAt(out, e, e.Path, named)
 }
 
 // replyAt is reply for a node that the kernel has at a path, whose last name it may cache for a time.
-func (t *FS) replyAt(out *gofuse.EntryOut, e *client.Entry, p string, named time.Duration, toWrite bool) *node {
+func (t *FS) replyAt(out *gofuse.EntryOut, e *client.Entry, p string, named time.Duration) *node {
 	t.noteEdit(t.nodes.of(e.Inode().Number), e)
-	n := t.nodes.refer(e, p, named, toWrite)
+	n := t.nodes.refer(e, p, named)
 	if e.Dir {
 		t.foundDirs.Add(e.Path, n)
 	}

@@ -24,16 +24,16 @@ type Saved struct {
 }
 
 type savedNode struct {
-	ID, Mount, Inode, Lookups, Paged                              uint64
-	Back, Current, Misnamed, Wanted, OldPages, Unnamed, Discarded bool
-	Name                                                          string
-	NamedFor                                                      time.Duration
-	Latest                                                        *client.Entry
-	Shown                                                         attr.Permissions
-	ToldSize                                                      int64
-	ToldVersion                                                   uint64
-	Retold, Crossed                                               bool
-	Open                                                          *savedOpen
+	ID, Mount, Inode, Lookups, Paged                      uint64
+	Back, Current, Misnamed, OldPages, Unnamed, Discarded bool
+	Name                                                  string
+	NamedFor                                              time.Duration
+	Latest                                                *client.Entry
+	Shown                                                 attr.Permissions
+	ToldSize                                              int64
+	ToldVersion                                           uint64
+	Retold, Crossed                                       bool
+	Open                                                  *savedOpen
 }
 
 type savedOpen struct {
@@ -49,7 +49,6 @@ type savedOpen struct {
 type savedHandle struct {
 	Handle          openfile.SavedHandle
 	Path            string
-	Opener          uint32
 	Borrowed, Reads bool
 	OpenFor         time.Duration // of a reader
 }
@@ -75,7 +74,7 @@ func (t *FS) Save(c openfile.Carrier, held time.Time) Saved {
 	for id, h := range t.Files.ByID() {
 		if o, ok := h.Ops.(*openFile); ok {
 			opened, reads := o.node.open.readers[o]
-			handles[o.node] = append(handles[o.node], savedHandle{h.Save(id, c), o.path, o.opener, o.borrowed, reads, held.Sub(opened)})
+			handles[o.node] = append(handles[o.node], savedHandle{h.Save(id, c), o.path, o.borrowed, reads, held.Sub(opened)})
 		}
 	}
 	nodes := slices.Collect(maps.Values(t.nodes.byID))
@@ -104,7 +103,7 @@ func (t *FS) saveNode(n *node, open *savedOpen, held time.Time) savedNode {
 	return savedNode{
 		ID: n.id, Mount: n.mount, Inode: n.inode, Back: n.back, Lookups: n.lookups, Misnamed: n.misnamed, Latest: n.latest,
 		Paged: n.paged, Shown: n.shown,
-		Name: t.moves.follow(n.name, n.nameSince), NamedFor: max(n.named.Sub(held), 0), Wanted: n.wanted.After(held),
+		Name: t.moves.follow(n.name, n.nameSince), NamedFor: max(n.named.Sub(held), 0),
 		OldPages: n.oldPages.Load(), Unnamed: n.unnamed.Load(), Discarded: n.discarded.Load(),
 		ToldSize: n.size.bytes, ToldVersion: n.size.version, Retold: n.size.retold, Crossed: n.size.mayBeBelow(0),
 		Current: t.nodes.current[n.inode] == n, Open: open,
@@ -152,9 +151,6 @@ func (t *FS) Restore(saved Saved, c openfile.Carrier) {
 		if s.Crossed {
 			n.size.grown, n.size.invalidated = now, now
 		}
-		if s.Wanted {
-			n.wanted = now.Add(kernel.RetryTimeout)
-		}
 		if n.id == kernel.RootID {
 			n.record, t.nodes.root = t.nodes.root.record, n
 		} else if n.lookups > 0 {
@@ -193,7 +189,7 @@ func (t *FS) restoreOpen(n *node, s *savedOpen, c openfile.Carrier) {
 		t.nodes.setWriting(n, true)
 	}
 	for _, h := range s.Handles {
-		o := &openFile{fs: t, node: n, path: h.Path, backing: n.open.backing, opener: h.Opener, borrowed: h.Borrowed}
+		o := &openFile{fs: t, node: n, path: h.Path, backing: n.open.backing, borrowed: h.Borrowed}
 		o.Ops = o
 		t.Files.Restore(&o.Handle, h.Handle, c)
 		if h.Reads {

@@ -19,7 +19,7 @@ func (o *openFile) JoinLocks() (*locktable.File, error) {
 	return o.fs.Locks.Join(o.LockKey(), true), nil
 }
 
-func (o *openFile) MoveToNewest(flock bool) gofuse.Status {
+func (o *openFile) MoveToNewest() gofuse.Status {
 	t, n, came := o.fs, o.node, time.Now()
 	t.ExpireAnswers()
 	e, err := t.Leader.Stat(t.Req.Life, n.inode)
@@ -28,11 +28,9 @@ func (o *openFile) MoveToNewest(flock bool) gofuse.Status {
 	} else if named := cmp.Or(t.nodes.of(n.inode), n); t.wasMovedOrRemoved(named, e, came) {
 		t.dropName(named)
 	}
-	var status gofuse.Status
 	n.io.Lock()
-	if n.hear(e); !flock || !n.isBehind(e) {
-		status = t.catchUp(n, e, "lock")
-	}
+	n.hear(e)
+	status := t.catchUp(n, e, "lock")
 	if n.hasOldSize() {
 		t.dropAttr(n)
 	}

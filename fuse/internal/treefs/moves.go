@@ -61,7 +61,7 @@ func (t *FS) misname(n *node) (string, time.Duration) {
 // ESTALE as the end of that name alone, and asks in the same directory again.
 func (t *FS) replyMisnamed(out *gofuse.EntryOut, e *client.Entry, dir *node, name string) {
 	p, left := t.misname(dir)
-	t.misname(t.replyAt(out, e, shared.Join(p, name), max(left-kernel.AttrGrace, 1), false))
+	t.misname(t.replyAt(out, e, shared.Join(p, name), max(left-kernel.AttrGrace, 1)))
 	out.SetEntryTimeout(0)
 	out.SetAttrTimeout(0)
 }

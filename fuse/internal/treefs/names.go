@@ -55,7 +55,7 @@ func (t *FS) make(dir *node, name string, by *gofuse.Caller, mode fileattr.NewMo
 
 func (t *FS) made(op string, dir *node, e *client.Entry, err error, out *gofuse.EntryOut) gofuse.Status {
 	if err == nil {
-		t.reply(out, e, false)
+		t.reply(out, e)
 	}
 	return t.status(op, dir, err)
 }

@@ -31,6 +31,7 @@ type node struct {
 	// open may overtake the one that was answered before it.
 	oldPages  atomic.Bool
 	dropped   atomic.Pointer[chan struct{}] // closed when the invalidations of its pages so far are done
+	mirrors   atomic.Pointer[[]uint64]      // see mirror.go
 	unnamed   atomic.Bool                   // O_TMPFILE has made it, and nobody has linked it
 	discarded atomic.Bool                   // it had no name at its last close, which so has committed nothing
 
@@ -46,7 +47,6 @@ type node struct {
 	passed    bool      // it is passed through, or its first open is still trying that
 	reported  bool      // that it misses an edit for that reason
 	checked   time.Time // when a read last asked for the newest version
-	wanted    time.Time // until when a writer is on its way to it
 	size      kernelSize
 	record    ledger.Slot
 	paged     uint64 // the version that the kernel's pages are of; 0: of none
@@ -217,14 +217,13 @@ func (t *table) len() int {
 }
 
 // refer counts a reference of the kernel to the node for an entry, whose path it caches for a time.
-// toWrite wants one that can be opened for writing.
-func (t *table) refer(e *client.Entry, p string, named time.Duration, toWrite bool) *node {
+func (t *table) refer(e *client.Entry, p string, named time.Duration) *node {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	n := t.current[e.Inode().Number]
 	if n != nil {
 		n.mu.Lock()
-		if n.isBehind(e) || toWrite && n.passed {
+		if n.isBehind(e) {
 			n.mu.Unlock()
 			n = nil
 		}
@@ -238,9 +237,6 @@ func (t *table) refer(e *client.Entry, p string, named time.Duration, toWrite bo
 	defer n.mu.Unlock()
 	n.lookups++
 	n.rename(p, named)
-	if toWrite {
-		n.wanted = time.Now().Add(kernel.RetryTimeout)
-	}
 	return n
 }
 

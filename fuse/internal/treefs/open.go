@@ -58,6 +58,9 @@ func (t *FS) open(ctx context.Context, n *node, by *gofuse.Caller, flags uint32)
 	if err == nil && kernel.Writes(flags) && flags&syscall.O_TRUNC == 0 {
 		e, err = t.awaitTruncation(ctx, e)
 	}
+	if err == nil && n.back && kernel.Writes(flags) {
+		t.BeforeEdit(e.Path)
+	}
 	var o *openFile
 	var why openfile.Reason
 	if err == nil {
@@ -81,7 +84,7 @@ func (t *FS) hasLostName(n *node, e *client.Entry, came time.Time) bool {
 // enter counts an open of a node, whose newest version e has. It is errs.Stale if lookups have to
 // find another node for that, unless the caller insists.
 func (t *FS) enter(ctx context.Context, n *node, e *client.Entry, by *gofuse.Caller, flags uint32, insist bool) (*openFile, openfile.Reason, error) {
-	o := &openFile{fs: t, node: n, path: t.nameOf(n, e), opener: by.Pid}
+	o := &openFile{fs: t, node: n, path: t.nameOf(n, e)}
 	o.Ops, o.Writes, o.Flushes = o, kernel.Writes(flags), e.Inode().RangeLocked || e.Inode().Flocked
 	if o.Writes && !e.Writable {
 		return nil, "", errs.ReadOnly
@@ -92,8 +95,9 @@ func (t *FS) enter(ctx context.Context, n *node, e *client.Entry, by *gofuse.Cal
 		if fence, err = t.fence(by.Pid); err != nil {
 			return nil, "", err
 		}
+		defer t.dropMirrors(n)
 	}
-	if err := n.lockToOpen(ctx, e); err != nil {
+	if err := n.lockToOpen(ctx, e, o.Writes); err != nil {
 		return nil, "", err
 	}
 	defer n.io.Unlock()
@@ -111,7 +115,7 @@ func (t *FS) enter(ctx context.Context, n *node, e *client.Entry, by *gofuse.Cal
 	n.open.count++
 	why := openfile.Following
 	switch {
-	case n.live, o.Writes && !n.passed && !n.isOlder(e):
+	case n.live, o.Writes && !n.isOlder(e):
 		err = t.enterLive(o, by, flags, fence) //nolint:contextcheck // the writer outlasts the request
 	case o.Writes: // it is opened by a descriptor in /proc
 		err = errs.E(errs.Busy, "", "", nil).WithHint("open it by its name to write it")
@@ -130,9 +134,19 @@ func (t *FS) enter(ctx context.Context, n *node, e *client.Entry, by *gofuse.Cal
 	return o, why, nil
 }
 
-// lockToOpen takes io when no reader keeps the node from the version of e.
-func (n *node) lockToOpen(ctx context.Context, e *client.Entry) error {
-	for n.io.Lock(); n.isHeldBack(e); n.io.Lock() {
+// errPassedThrough refuses a writer, since the kernel cannot take passthrough back from readers.
+var errPassedThrough error = errs.Errorf(errs.Busy, "programs in this mount read the file by passthrough, since it had no write bits, and would miss the change: %w",
+	syscall.ETXTBSY).WithHint("wait until they have closed it, or rename a new file over it")
+
+// lockToOpen takes io when no reader keeps the node from the version of e, or from being written. The RELEASE of
+// a reader may still be on its way after its close.
+func (n *node) lockToOpen(ctx context.Context, e *client.Entry, toWrite bool) error {
+	began := time.Now()
+	for n.io.Lock(); n.isHeldBack(e) || toWrite && n.passed && !n.isOlder(e); n.io.Lock() {
+		if n.passed && time.Since(began) > releaseTimeout {
+			n.io.Unlock()
+			return errPassedThrough
+		}
 		n.io.Unlock()
 		if err := wait.For(ctx, gracePause); err != nil {
 			return err
@@ -167,11 +181,6 @@ func (t *FS) fits(n *node, e *client.Entry, flags uint32) bool {
 	case n.isBehind(e):
 		t.noteEdit(n, e)
 		return false
-	case flags&syscall.O_TRUNC != 0 && !n.live && !n.isOlder(e) && t.Files.Passthrough.Off() != openfile.SwitchedOff:
-		return false // the readers of a checkpoint keep it, whether it is cached or not
-	case kernel.Writes(flags) && n.passed:
-		t.reportIfPassed(n)
-		return false
 	case flags&syscall.O_TRUNC != 0 && n.isOlder(e) && t.nodes.of(n.inode) == n: // what is unsaved is cut off too
 		return t.advance(n, e) == nil
 	case t.catchUp(n, e, "open") != gofuse.OK && (n.unsaved == nil || n.open.draft.Err() != nil):
@@ -187,7 +196,7 @@ func (n *node) begin(e *client.Entry, toWrite bool) (otherPages bool) {
 	defer n.mu.Unlock()
 	n.open, n.version, n.latest = &openInode{readers: map[*openFile]time.Time{}}, e, e
 	n.live = toWrite || !isWrittenOnce(e)
-	n.passed, n.reported = !n.live && time.Now().After(n.wanted), false
+	n.passed, n.reported = !n.live && isImmutable(e), false
 	otherPages, n.paged = n.paged != e.Inode().Version, e.Inode().Version
 	return otherPages
 }
@@ -209,7 +218,7 @@ func (t *FS) enterPinned(ctx context.Context, o *openFile) (why openfile.Reason,
 		return off, nil
 	case n.open.count > 1:
 		return openfile.OpenBefore, nil
-	case !n.passed: // a writer may be on its way
+	case !n.passed:
 		return openfile.Following, nil
 	}
 	d, why := pass.Descriptor(ctx, n.version, o.File, true)

@@ -105,7 +105,7 @@ func (t *FS) findVersion(cancel <-chan struct{}, pid uint32, n *node) gofuse.Sta
 // revalidate asks for the newest version of an open node if the last answer has expired.
 func (t *FS) revalidate(n *node) {
 	n.mu.Lock()
-	due := min(time.Since(n.latest.Asked), time.Since(n.checked)) > cacheTimeout
+	due := n.latest != nil && min(time.Since(n.latest.Asked), time.Since(n.checked)) > cacheTimeout
 	if due {
 		n.checked = time.Now()
 	}

@@ -60,6 +60,7 @@ func (t *FS) resize(n *node, in *gofuse.SetAttrIn) (status gofuse.Status) {
 	} else if status := t.refreshSize(n); status != gofuse.OK {
 		return status
 	}
+	defer t.dropMirrors(n)
 	n.io.Lock()
 	defer n.io.Unlock()
 	n.open.draft.Fence(fence)

@@ -8,6 +8,7 @@ import (
 
 	"millrace/client"
 	"millrace/fuse/internal/openfile"
+	"millrace/internal/attr"
 )
 
 const (
@@ -19,6 +20,8 @@ const (
 	// opens, reads and closes gets one version. Newer opens wait, and check after each gracePause.
 	readerGrace = 3 * time.Second
 	gracePause  = 2 * time.Millisecond
+	// releaseTimeout is how long a writer waits for readers with passthrough to close the file.
+	releaseTimeout = time.Second
 )
 
 // isWrittenOnce reports whether a file is taken for a part of a data set or a checkpoint.
@@ -29,6 +32,12 @@ func isWrittenOnce(e *client.Entry) bool {
 	default: // holes wait to be filled
 		return inode.ReadOnly || inode.ObjectTag != "" || e.Size >= minPinned && inode.Bytes == e.Size
 	}
+}
+
+// isImmutable reports whether no mount is expected to edit a file in place. Only such a file is passed through,
+// since its readers would miss the edit.
+func isImmutable(e *client.Entry) bool {
+	return e.Inode().ReadOnly || e.ReadOnlyStore || e.Attr.Has(attr.UnsetMode) && e.Attr.Mode&0o222 == 0
 }
 
 // isEdit reports whether a version has come from an older one by changes in place, or is a log that has
@@ -152,13 +161,18 @@ func (t *FS) reportIfPassed(n *node) {
 	n.reported = n.reported || first
 	if n.mu.Unlock(); first {
 		t.Files.CountOutdated()
-		t.Log.Warn("a file is edited for the first time; programs that have it open by passthrough keep the old version",
+		t.Log.Warn("another host has edited a read-only file; programs that have it open by passthrough keep the old version",
 			slog.String("path", n.path()), slog.String("hint", "open it again, or mount with passthrough=off"))
 	}
 }
 
 // dropAttr has the kernel ask for a node's attributes, and by them find its pages outdated.
-func (t *FS) dropAttr(n *node) { t.Kernel.DropAttr(n.id) }
+func (t *FS) dropAttr(n *node) {
+	t.Kernel.DropAttr(n.id)
+	for _, id := range n.mirrorIDs() {
+		t.Kernel.DropAttr(id)
+	}
+}
 
 // dropPages is kernel.Conn.DropPages in the background, since reads may wait for the caller.
 func (t *FS) dropPages(n *node) {
@@ -167,7 +181,8 @@ func (t *FS) dropPages(n *node) {
 	t.dropAttr(n)
 	t.Req.FollowUp(func() {
 		defer close(done)
-		if t.Kernel.DropPages(n.id); before != nil {
+		t.Kernel.DropPages(n.id)
+		if t.dropMirrors(n); before != nil {
 			<-*before
 		}
 	})
