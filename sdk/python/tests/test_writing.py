@@ -10,6 +10,8 @@ import random
 import re
 import socket
 import struct
+import subprocess
+import sys
 import uuid
 from collections import Counter
 from collections.abc import Callable
@@ -161,10 +163,56 @@ def test_a_handler_of_an_exception_can_save(fs: Any, out: Folder) -> None:
 
 
 def test_a_file_that_is_never_closed(fs: Any, out: Folder) -> None:
-    for mode, data in (("w", "half"), ("wb", LARGE)):
-        with pytest.warns(RuntimeWarning, match="discarded"):
-            fs.open(out / "f", mode).write(data)
-            gc.collect()
+    fs.open(out / "text", "w").write("all")
+    fs.open(out / "bytes", "wb").write(LARGE)
+    cycle: list[Any] = [fs.open(out / "cycle", "w")]
+    cycle.append(cycle)
+    cycle[0].write("buffered")
+    del cycle
+    gc.collect()
+    assert out.stored() == {"text": b"all", "bytes": LARGE, "cycle": b"buffered"}
+
+
+UNCLOSED = """
+import gzip, sys
+from millrace.fs import MillraceFileSystem
+fs = MillraceFileSystem()
+ours = fs.open(sys.argv[1] + "/ours.gz", "w", compression="gzip")
+theirs = gzip.open(fs.open(sys.argv[1] + "/theirs.gz", "xb"), "wt")
+ours.write("ours")
+theirs.write("theirs")
+exec(sys.argv[2])
+"""
+
+
+@pytest.mark.parametrize(
+    ("end", "status", "stored"),
+    [
+        ("pass", 0, {"ours.gz": b"ours", "theirs.gz": b"theirs"}),
+        ("raise KeyError", 1, {}),
+        (
+            "fs.pipe(sys.argv[1] + '/theirs.gz', gzip.compress(b'won'))",
+            1,
+            {"ours.gz": b"ours", "theirs.gz": b"won"},
+        ),
+    ],
+)
+def test_files_that_are_open_at_the_exit(
+    out: Folder, end: str, status: int, stored: dict[str, bytes]
+) -> None:
+    command = [sys.executable, "-c", UNCLOSED, out.path, end]
+    assert subprocess.run(command, check=False).returncode == status
+    assert {name: gzip.decompress(data) for name, data in out.stored().items()} == stored
+
+
+def test_put_refuses_a_file_that_changes(fs: Any, out: Folder, tmp_path: Path) -> None:
+    class Cutting(fsspec.Callback):
+        def relative_update(self, inc: int = 1) -> None:
+            os.truncate(tmp_path / "f", 1)
+
+    (tmp_path / "f").write_bytes(LARGE)
+    with pytest.raises(OSError, match="has changed"):
+        fs.put_file(str(tmp_path / "f"), out / "f", callback=Cutting())
     assert out.stored() == {}
 
 

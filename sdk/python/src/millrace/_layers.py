@@ -4,6 +4,7 @@ import contextlib
 import io
 from typing import Any
 
+from . import _unclosed
 from ._writer import Writer
 
 
@@ -12,10 +13,21 @@ class Compressed(io.BufferedIOBase):
 
     def __init__(self, compressor: Any, writer: Writer) -> None:
         self._compressor, self._writer = compressor, writer
+        self.path, self._has_wrapper = writer.path, False
+        writer.wrapped()
+
+    def wrapped(self) -> None:
+        """Leave it to a wrapper to end the file if nobody closes it."""
+        self._has_wrapper = True
 
     @property
     def closed(self) -> bool:
         return self._writer.closed
+
+    @property
+    def awaits_close(self) -> bool:
+        """Whether a close would commit the file."""
+        return self._writer.awaits_close
 
     def writable(self) -> bool:
         return True
@@ -43,13 +55,18 @@ class Compressed(io.BufferedIOBase):
             self.discard()
 
     def __del__(self) -> None:
-        """Commit nothing."""
+        if self.awaits_close and not self._has_wrapper:
+            _unclosed.finish(self, self.path)
 
 
 class Text(io.TextIOWrapper):
     """A text file over a Writer or a Compressed."""
 
     buffer: Any
+
+    def __init__(self, buffer: Any, **options: Any) -> None:
+        super().__init__(buffer, **options)
+        buffer.wrapped()
 
     def discard(self) -> None:
         """Close the file, and drop what was written."""
@@ -62,4 +79,6 @@ class Text(io.TextIOWrapper):
             self.discard()
 
     def __del__(self) -> None:
-        """Commit nothing."""
+        with contextlib.suppress(ValueError):  # it is detached, or was never made
+            if self.buffer and self.buffer.awaits_close:
+                _unclosed.finish(self, self.buffer.path)

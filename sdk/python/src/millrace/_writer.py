@@ -11,7 +11,7 @@ import warnings
 from collections.abc import Iterator
 from typing import Any
 
-from . import _fork
+from . import _fork, _unclosed
 from ._connection import Connection, request
 from ._entry import Entry, entry_of
 from ._pool import Pool
@@ -25,7 +25,8 @@ class Writer(io.BufferedIOBase):
     """A binary file of which others see nothing until it is committed, and then all.
 
     ``close`` commits it, and returns when the under-store has it. It is discarded instead if an
-    exception ends its ``with`` block, if a write has failed, or if it is never closed.
+    exception ends its ``with`` block, or if a write has failed. One that is never closed is
+    committed when it is garbage, or when the program ends without an exception.
     Threads may share it. It belongs to the process that opened it.
     """
 
@@ -45,6 +46,7 @@ class Writer(io.BufferedIOBase):
         self._gathered = bytearray()  # ends at the position
         _fork.follow(self)
         self._connection = pool.take(path)
+        _unclosed.follow(self, self._connection)
         with self._working():
             answer = self._ask(
                 "create",
@@ -67,6 +69,11 @@ class Writer(io.BufferedIOBase):
     def discarded(self) -> bool:
         """Whether the program gave the file up, as opposed to its having failed."""
         return self._failure == _DISCARDED
+
+    @property
+    def awaits_close(self) -> bool:
+        """Whether a close would commit the file."""
+        return self._connection is not None and self.autocommit
 
     def writable(self) -> bool:
         return True
@@ -170,10 +177,17 @@ class Writer(io.BufferedIOBase):
             self.discard()
 
     def __del__(self) -> None:
-        if self._connection:
-            self._connection.close()
-            message = f"{self.path} is discarded: it was neither closed nor committed"
+        if self.awaits_close:
+            _unclosed.finish(self, self.path)
+        elif self._connection:
+            self._fail(_DISCARDED)
+            message = f"{self.path} is discarded: it was never committed"
             warnings.warn(message, RuntimeWarning, stacklevel=2)
+
+    def wrapped(self) -> None:
+        """Leave it to a wrapper, which buffers bytes, to end the file if nobody closes it."""
+        if self._connection:
+            _unclosed.hold(self, self._connection)
 
     def forked(self) -> None:
         """Leave the file to the parent."""
@@ -202,11 +216,13 @@ class Writer(io.BufferedIOBase):
         if self._connection:
             self._failure = why
             self._connection.close()
+            _unclosed.forget(self._connection)
             self._connection = None
 
     def _release(self) -> None:
         connection, self._connection = self._connection, None
         if connection:
+            _unclosed.forget(connection)
             self._pool.give(connection)
 
     def _commit(self, op: str) -> Entry:

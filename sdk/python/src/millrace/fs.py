@@ -286,9 +286,14 @@ class MillraceFileSystem(AbstractFileSystem):  # type: ignore[misc]
             return
         callback = callback or NoOpCallback()
         with open(lpath, "rb") as source, self.open(rpath, "xb" if mode == "create" else "wb") as f:
-            callback.set_size(os.fstat(source.fileno()).st_size)
+            before = os.fstat(source.fileno())
+            callback.set_size(before.st_size)
             while data := source.read(COPY_STEP):
                 callback.relative_update(f.write(data))
+            after = os.fstat(source.fileno())
+            changed = (after.st_size, after.st_mtime_ns) != (before.st_size, before.st_mtime_ns)
+            if changed and source.seekable():
+                raise OSError(errno.EBUSY, "it has changed while it was read", lpath)
 
     def cp_file(self, path1: str, path2: str, **_: Any) -> None:
         entry = self.client.stat(self._path_of(path1))
