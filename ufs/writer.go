@@ -55,6 +55,8 @@ type Draft struct {
 	// Amends says that it is a change of the version that it replaces, whose headers it keeps.
 	// Otherwise it keeps only the content type and the encryption.
 	Amends bool
+	// Appends says that it is that version with bytes behind it, which a store may append in place.
+	Appends bool
 	// Type, unless it is 0, has an object store keep Attr in the object's metadata. It is the
 	// S_IFMT bits of what the object stands for.
 	Type uint32

@@ -81,8 +81,10 @@ func (x *replacement) attempt(ctx context.Context) (err error) {
 		x.info, err = d.parts.complete(ctx, x.s, x.r, c, x.over)
 	default:
 		d.parts.stop() // of a file that was longer; a part that is cut off could outlast the abort
+		v := x.r.version()
+		v.Appends = x.r.GetAppend() && string(x.r.GetTag()) == x.over && c.appends(x.r.GetBaseLength())
 		err = d.inTurn(ctx, x.s, c.size, sender.WholeFile, func() (err error) {
-			x.info, err = x.s.Put(ctx, x.r.version(), x.over, d.body(ctx, x.r, c, block.Extent{Length: c.size}), c.size)
+			x.info, err = x.s.Put(ctx, v, x.over, d.body(ctx, x.r, c, block.Extent{Length: c.size}), c.size)
 			return err
 		})
 	}

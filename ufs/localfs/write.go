@@ -59,6 +59,11 @@ func (s *Store) put(ctx context.Context, t *tree, d ufs.Draft, over string, body
 		return info, err
 	}
 	c := d.Attr
+	if old.is(unix.S_IFREG) && d.Appends {
+		if info, err = s.appendTo(ctx, t, p, d, over, io.NewSectionReader(body, old.size, size-old.size)); !errors.Is(err, errReplaceIt) {
+			return info, err
+		}
+	}
 	if old.is(unix.S_IFREG) {
 		if c, err = p.inherit(old, c); err != nil {
 			return info, err

@@ -188,5 +188,30 @@ func TestWriteToFullDisk(t *testing.T) {
 		t.Errorf("Put: %v", err)
 	}
 	w.Want(t, old, "old")
+	d, whole := ufstest.NewDraft("f"), "old"+strings.Repeat("x", 2<<20)
+	d.Appends = true
+	if _, err := w.Put(t.Context(), d, old.Tag, strings.NewReader(whole), int64(len(whole))); !errors.Is(err, errs.NoSpace) {
+		t.Errorf("an append: %v", err)
+	}
+	if got, _ := os.ReadFile(root + "/f"); string(got) != "old" {
+		t.Errorf("a failed append leaves %d bytes", len(got))
+	}
 	wantOnDisk(t, root, "f")
+}
+
+func TestAppendKeepsTheInode(t *testing.T) {
+	root := t.TempDir()
+	w, _ := writing(t, root)
+	w.Create(t, "log", "1")
+	ufstest.Must(t, os.Link(root+"/log", root+"/second"))
+	old, _, err := w.Current(t.Context(), "log")
+	ufstest.Must(t, err)
+	d := ufstest.NewDraft("log")
+	d.Appends = true
+	info, err := w.Put(t.Context(), d, old.Tag, strings.NewReader("12"), 2)
+	ufstest.Must(t, err)
+	w.Want(t, info, "12")
+	if got, _ := os.ReadFile(root + "/second"); string(got) != "12" {
+		t.Errorf("its other name has %q", got)
+	}
 }
