@@ -49,6 +49,8 @@ func TestOtherProtocolIsRefused(t *testing.T) {
 				worker.Use(foreign)
 				c.startAll()
 				must.OK(t, c.Workers()[1].Ready(bounded(t)))
+				worker.Kill() // that of a release logs only the first failure, which was that the masters did not listen yet
+				must.OK(t, worker.Start())
 				if ours == now { // a command of the release gives up at the first master that refuses it
 					c.wantFiles(want)
 				}
