@@ -1284,6 +1284,7 @@ type Attr struct {
 	Acl           []byte                 `protobuf:"bytes,11,opt,name=acl,proto3" json:"acl,omitempty"`         // mode grants nobody more than this does
 	DefaultAcl    []byte                 `protobuf:"bytes,12,opt,name=default_acl,json=defaultAcl,proto3" json:"default_acl,omitempty"`
 	KeepsAcls     bool                   `protobuf:"varint,13,opt,name=keeps_acls,json=keepsAcls,proto3" json:"keeps_acls,omitempty"`
+	Followed      bool                   `protobuf:"varint,14,opt,name=followed,proto3" json:"followed,omitempty"` // the rest of the entry describes what this symbolic link leads to
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1405,6 +1406,13 @@ func (x *Attr) GetDefaultAcl() []byte {
 func (x *Attr) GetKeepsAcls() bool {
 	if x != nil {
 		return x.KeepsAcls
+	}
+	return false
+}
+
+func (x *Attr) GetFollowed() bool {
+	if x != nil {
+		return x.Followed
 	}
 	return false
 }
@@ -2205,6 +2213,7 @@ type WorkerWrites struct {
 	Accepting     bool                   `protobuf:"varint,2,opt,name=accepting,proto3" json:"accepting,omitempty"`                  // it knows of no drain, so more may come
 	DiskFault     string                 `protobuf:"bytes,3,opt,name=disk_fault,json=diskFault,proto3" json:"disk_fault,omitempty"`  // one of its disks for replicas hangs, or all fail; else empty
 	HandsOver     bool                   `protobuf:"varint,4,opt,name=hands_over,json=handsOver,proto3" json:"hands_over,omitempty"` // those disks are full, and another worker's are not
+	IdleMs        int64                  `protobuf:"varint,5,opt,name=idle_ms,json=idleMs,proto3" json:"idle_ms,omitempty"`          // since any of its uploads has made progress
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2265,6 +2274,13 @@ func (x *WorkerWrites) GetHandsOver() bool {
 		return x.HandsOver
 	}
 	return false
+}
+
+func (x *WorkerWrites) GetIdleMs() int64 {
+	if x != nil {
+		return x.IdleMs
+	}
+	return 0
 }
 
 var File_common_proto protoreflect.FileDescriptor
@@ -2402,7 +2418,7 @@ const file_common_proto_rawDesc = "" +
 	"\x04kind\x18\x01 \x01(\rR\x04kind\x12%\n" +
 	"\x0eleader_address\x18\x02 \x01(\tR\rleaderAddress\x12\x12\n" +
 	"\x04hint\x18\x03 \x01(\tR\x04hint\x12\x18\n" +
-	"\aoutside\x18\x1e \x01(\bR\aoutside\"\xcc\x02\n" +
+	"\aoutside\x18\x1e \x01(\bR\aoutside\"\xe8\x02\n" +
 	"\x04Attr\x12\x12\n" +
 	"\x04mode\x18\x01 \x01(\rR\x04mode\x12\x10\n" +
 	"\x03uid\x18\x02 \x01(\rR\x03uid\x12\x10\n" +
@@ -2419,7 +2435,8 @@ const file_common_proto_rawDesc = "" +
 	"\vdefault_acl\x18\f \x01(\fR\n" +
 	"defaultAcl\x12\x1d\n" +
 	"\n" +
-	"keeps_acls\x18\r \x01(\bR\tkeepsAcls\"\xd7\x04\n" +
+	"keeps_acls\x18\r \x01(\bR\tkeepsAcls\x12\x1a\n" +
+	"\bfollowed\x18\x0e \x01(\bR\bfollowed\"\xd7\x04\n" +
 	"\x05Inode\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12\x12\n" +
 	"\x04type\x18\x02 \x01(\rR\x04type\x12\x14\n" +
@@ -2513,14 +2530,15 @@ const file_common_proto_rawDesc = "" +
 	"\x04slot\x18\x01 \x01(\tR\x04slot\x12\x1a\n" +
 	"\bsequence\x18\x02 \x01(\x04R\bsequence\x12\x18\n" +
 	"\aattempt\x18\x03 \x01(\x04R\aattempt\x12\x14\n" +
-	"\x05saved\x18\x04 \x01(\x04R\x05saved\"\x82\x01\n" +
+	"\x05saved\x18\x04 \x01(\x04R\x05saved\"\x9b\x01\n" +
 	"\fWorkerWrites\x12\x16\n" +
 	"\x06drafts\x18\x01 \x01(\x03R\x06drafts\x12\x1c\n" +
 	"\taccepting\x18\x02 \x01(\bR\taccepting\x12\x1d\n" +
 	"\n" +
 	"disk_fault\x18\x03 \x01(\tR\tdiskFault\x12\x1d\n" +
 	"\n" +
-	"hands_over\x18\x04 \x01(\bR\thandsOver*L\n" +
+	"hands_over\x18\x04 \x01(\bR\thandsOver\x12\x17\n" +
+	"\aidle_ms\x18\x05 \x01(\x03R\x06idleMs*L\n" +
 	"\bFileType\x12\x19\n" +
 	"\x15FILE_TYPE_UNSPECIFIED\x10\x00\x12\x12\n" +
 	"\x0eFILE_TYPE_FILE\x10\x01\x12\x11\n" +

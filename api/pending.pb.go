@@ -254,6 +254,7 @@ type FlushReply struct {
 	// When it is done, what has not reached its key: up to 100 that are refused, held or conflicts.
 	Failed        []*PendingKey `protobuf:"bytes,6,rep,name=failed,proto3" json:"failed,omitempty"`
 	MoreFailed    bool          `protobuf:"varint,7,opt,name=more_failed,json=moreFailed,proto3" json:"more_failed,omitempty"`
+	IdleMs        int64         `protobuf:"varint,8,opt,name=idle_ms,json=idleMs,proto3" json:"idle_ms,omitempty"` // until it is done: since an upload of any worker has made progress
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -335,6 +336,13 @@ func (x *FlushReply) GetMoreFailed() bool {
 		return x.MoreFailed
 	}
 	return false
+}
+
+func (x *FlushReply) GetIdleMs() int64 {
+	if x != nil {
+		return x.IdleMs
+	}
+	return 0
 }
 
 type ListPendingRequest struct {
@@ -685,7 +693,7 @@ const file_pending_proto_rawDesc = "" +
 	"\fFlushRequest\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\fR\x04path\x12\x12\n" +
 	"\x04mark\x18\x02 \x01(\x04R\x04mark\x12\x16\n" +
-	"\x06resume\x18\x03 \x01(\bR\x06resume\"\xc6\x01\n" +
+	"\x06resume\x18\x03 \x01(\bR\x06resume\"\xdf\x01\n" +
 	"\n" +
 	"FlushReply\x12\x12\n" +
 	"\x04mark\x18\x01 \x01(\x04R\x04mark\x12\x12\n" +
@@ -695,7 +703,8 @@ const file_pending_proto_rawDesc = "" +
 	"\x05cause\x18\x05 \x01(\tR\x05cause\x12/\n" +
 	"\x06failed\x18\x06 \x03(\v2\x17.millrace.v2.PendingKeyR\x06failed\x12\x1f\n" +
 	"\vmore_failed\x18\a \x01(\bR\n" +
-	"moreFailed\">\n" +
+	"moreFailed\x12\x17\n" +
+	"\aidle_ms\x18\b \x01(\x03R\x06idleMs\">\n" +
 	"\x12ListPendingRequest\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\fR\x04path\x12\x14\n" +
 	"\x05after\x18\x02 \x01(\fR\x05after\"W\n" +

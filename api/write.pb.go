@@ -291,6 +291,118 @@ func (x *CommittedReply) GetHeld() []bool {
 	return nil
 }
 
+type KeepAttributesRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Path          []byte                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`
+	Attr          *AttrChange            `protobuf:"bytes,2,opt,name=attr,proto3" json:"attr,omitempty"`
+	Tag           []byte                 `protobuf:"bytes,3,opt,name=tag,proto3" json:"tag,omitempty"`          // of the new version; empty for a private file that is about to be written
+	Created       bool                   `protobuf:"varint,4,opt,name=created,proto3" json:"created,omitempty"` // it has replaced no file, and so inherits nothing
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *KeepAttributesRequest) Reset() {
+	*x = KeepAttributesRequest{}
+	mi := &file_write_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *KeepAttributesRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*KeepAttributesRequest) ProtoMessage() {}
+
+func (x *KeepAttributesRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_write_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use KeepAttributesRequest.ProtoReflect.Descriptor instead.
+func (*KeepAttributesRequest) Descriptor() ([]byte, []int) {
+	return file_write_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *KeepAttributesRequest) GetPath() []byte {
+	if x != nil {
+		return x.Path
+	}
+	return nil
+}
+
+func (x *KeepAttributesRequest) GetAttr() *AttrChange {
+	if x != nil {
+		return x.Attr
+	}
+	return nil
+}
+
+func (x *KeepAttributesRequest) GetTag() []byte {
+	if x != nil {
+		return x.Tag
+	}
+	return nil
+}
+
+func (x *KeepAttributesRequest) GetCreated() bool {
+	if x != nil {
+		return x.Created
+	}
+	return false
+}
+
+type KeepAttributesReply struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Attr          *Attr                  `protobuf:"bytes,1,opt,name=attr,proto3" json:"attr,omitempty"` // that it has now
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *KeepAttributesReply) Reset() {
+	*x = KeepAttributesReply{}
+	mi := &file_write_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *KeepAttributesReply) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*KeepAttributesReply) ProtoMessage() {}
+
+func (x *KeepAttributesReply) ProtoReflect() protoreflect.Message {
+	mi := &file_write_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use KeepAttributesReply.ProtoReflect.Descriptor instead.
+func (*KeepAttributesReply) Descriptor() ([]byte, []int) {
+	return file_write_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *KeepAttributesReply) GetAttr() *Attr {
+	if x != nil {
+		return x.Attr
+	}
+	return nil
+}
+
 type AwaitHoldersRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Path          []byte                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`
@@ -301,7 +413,7 @@ type AwaitHoldersRequest struct {
 
 func (x *AwaitHoldersRequest) Reset() {
 	*x = AwaitHoldersRequest{}
-	mi := &file_write_proto_msgTypes[4]
+	mi := &file_write_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -313,7 +425,7 @@ func (x *AwaitHoldersRequest) String() string {
 func (*AwaitHoldersRequest) ProtoMessage() {}
 
 func (x *AwaitHoldersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_write_proto_msgTypes[4]
+	mi := &file_write_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -326,7 +438,7 @@ func (x *AwaitHoldersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AwaitHoldersRequest.ProtoReflect.Descriptor instead.
 func (*AwaitHoldersRequest) Descriptor() ([]byte, []int) {
-	return file_write_proto_rawDescGZIP(), []int{4}
+	return file_write_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *AwaitHoldersRequest) GetPath() []byte {
@@ -351,7 +463,7 @@ type AwaitHoldersReply struct {
 
 func (x *AwaitHoldersReply) Reset() {
 	*x = AwaitHoldersReply{}
-	mi := &file_write_proto_msgTypes[5]
+	mi := &file_write_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -363,7 +475,7 @@ func (x *AwaitHoldersReply) String() string {
 func (*AwaitHoldersReply) ProtoMessage() {}
 
 func (x *AwaitHoldersReply) ProtoReflect() protoreflect.Message {
-	mi := &file_write_proto_msgTypes[5]
+	mi := &file_write_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -376,7 +488,7 @@ func (x *AwaitHoldersReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AwaitHoldersReply.ProtoReflect.Descriptor instead.
 func (*AwaitHoldersReply) Descriptor() ([]byte, []int) {
-	return file_write_proto_rawDescGZIP(), []int{5}
+	return file_write_proto_rawDescGZIP(), []int{7}
 }
 
 type OpenWriteRequest struct {
@@ -395,7 +507,7 @@ type OpenWriteRequest struct {
 
 func (x *OpenWriteRequest) Reset() {
 	*x = OpenWriteRequest{}
-	mi := &file_write_proto_msgTypes[6]
+	mi := &file_write_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -407,7 +519,7 @@ func (x *OpenWriteRequest) String() string {
 func (*OpenWriteRequest) ProtoMessage() {}
 
 func (x *OpenWriteRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_write_proto_msgTypes[6]
+	mi := &file_write_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -420,7 +532,7 @@ func (x *OpenWriteRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenWriteRequest.ProtoReflect.Descriptor instead.
 func (*OpenWriteRequest) Descriptor() ([]byte, []int) {
-	return file_write_proto_rawDescGZIP(), []int{6}
+	return file_write_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *OpenWriteRequest) GetPath() []byte {
@@ -478,7 +590,7 @@ type OpenWriteReply struct {
 
 func (x *OpenWriteReply) Reset() {
 	*x = OpenWriteReply{}
-	mi := &file_write_proto_msgTypes[7]
+	mi := &file_write_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -490,7 +602,7 @@ func (x *OpenWriteReply) String() string {
 func (*OpenWriteReply) ProtoMessage() {}
 
 func (x *OpenWriteReply) ProtoReflect() protoreflect.Message {
-	mi := &file_write_proto_msgTypes[7]
+	mi := &file_write_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -503,7 +615,7 @@ func (x *OpenWriteReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenWriteReply.ProtoReflect.Descriptor instead.
 func (*OpenWriteReply) Descriptor() ([]byte, []int) {
-	return file_write_proto_rawDescGZIP(), []int{7}
+	return file_write_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *OpenWriteReply) GetEntry() *Entry {
@@ -551,7 +663,7 @@ type UnreserveRequest struct {
 
 func (x *UnreserveRequest) Reset() {
 	*x = UnreserveRequest{}
-	mi := &file_write_proto_msgTypes[8]
+	mi := &file_write_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -563,7 +675,7 @@ func (x *UnreserveRequest) String() string {
 func (*UnreserveRequest) ProtoMessage() {}
 
 func (x *UnreserveRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_write_proto_msgTypes[8]
+	mi := &file_write_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -576,7 +688,7 @@ func (x *UnreserveRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnreserveRequest.ProtoReflect.Descriptor instead.
 func (*UnreserveRequest) Descriptor() ([]byte, []int) {
-	return file_write_proto_rawDescGZIP(), []int{8}
+	return file_write_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *UnreserveRequest) GetPath() []byte {
@@ -601,7 +713,7 @@ type UnreserveReply struct {
 
 func (x *UnreserveReply) Reset() {
 	*x = UnreserveReply{}
-	mi := &file_write_proto_msgTypes[9]
+	mi := &file_write_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -613,7 +725,7 @@ func (x *UnreserveReply) String() string {
 func (*UnreserveReply) ProtoMessage() {}
 
 func (x *UnreserveReply) ProtoReflect() protoreflect.Message {
-	mi := &file_write_proto_msgTypes[9]
+	mi := &file_write_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -626,7 +738,7 @@ func (x *UnreserveReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnreserveReply.ProtoReflect.Descriptor instead.
 func (*UnreserveReply) Descriptor() ([]byte, []int) {
-	return file_write_proto_rawDescGZIP(), []int{9}
+	return file_write_proto_rawDescGZIP(), []int{11}
 }
 
 // EditRequest has the arguments of the SDK's calls in client/change.go.
@@ -654,7 +766,7 @@ type EditRequest struct {
 
 func (x *EditRequest) Reset() {
 	*x = EditRequest{}
-	mi := &file_write_proto_msgTypes[10]
+	mi := &file_write_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -666,7 +778,7 @@ func (x *EditRequest) String() string {
 func (*EditRequest) ProtoMessage() {}
 
 func (x *EditRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_write_proto_msgTypes[10]
+	mi := &file_write_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -679,7 +791,7 @@ func (x *EditRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EditRequest.ProtoReflect.Descriptor instead.
 func (*EditRequest) Descriptor() ([]byte, []int) {
-	return file_write_proto_rawDescGZIP(), []int{10}
+	return file_write_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *EditRequest) GetId() string {
@@ -808,7 +920,7 @@ type EditFound struct {
 
 func (x *EditFound) Reset() {
 	*x = EditFound{}
-	mi := &file_write_proto_msgTypes[11]
+	mi := &file_write_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -820,7 +932,7 @@ func (x *EditFound) String() string {
 func (*EditFound) ProtoMessage() {}
 
 func (x *EditFound) ProtoReflect() protoreflect.Message {
-	mi := &file_write_proto_msgTypes[11]
+	mi := &file_write_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -833,7 +945,7 @@ func (x *EditFound) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EditFound.ProtoReflect.Descriptor instead.
 func (*EditFound) Descriptor() ([]byte, []int) {
-	return file_write_proto_rawDescGZIP(), []int{11}
+	return file_write_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *EditFound) GetDir() bool {
@@ -882,7 +994,7 @@ type EditReply struct {
 
 func (x *EditReply) Reset() {
 	*x = EditReply{}
-	mi := &file_write_proto_msgTypes[12]
+	mi := &file_write_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -894,7 +1006,7 @@ func (x *EditReply) String() string {
 func (*EditReply) ProtoMessage() {}
 
 func (x *EditReply) ProtoReflect() protoreflect.Message {
-	mi := &file_write_proto_msgTypes[12]
+	mi := &file_write_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -907,7 +1019,7 @@ func (x *EditReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EditReply.ProtoReflect.Descriptor instead.
 func (*EditReply) Descriptor() ([]byte, []int) {
-	return file_write_proto_rawDescGZIP(), []int{12}
+	return file_write_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *EditReply) GetFound() *EditFound {
@@ -943,7 +1055,7 @@ type RemoveFilesRequest struct {
 
 func (x *RemoveFilesRequest) Reset() {
 	*x = RemoveFilesRequest{}
-	mi := &file_write_proto_msgTypes[13]
+	mi := &file_write_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -955,7 +1067,7 @@ func (x *RemoveFilesRequest) String() string {
 func (*RemoveFilesRequest) ProtoMessage() {}
 
 func (x *RemoveFilesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_write_proto_msgTypes[13]
+	mi := &file_write_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -968,7 +1080,7 @@ func (x *RemoveFilesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveFilesRequest.ProtoReflect.Descriptor instead.
 func (*RemoveFilesRequest) Descriptor() ([]byte, []int) {
-	return file_write_proto_rawDescGZIP(), []int{13}
+	return file_write_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *RemoveFilesRequest) GetPath() []byte {
@@ -1010,7 +1122,7 @@ type ListedFile struct {
 
 func (x *ListedFile) Reset() {
 	*x = ListedFile{}
-	mi := &file_write_proto_msgTypes[14]
+	mi := &file_write_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1022,7 +1134,7 @@ func (x *ListedFile) String() string {
 func (*ListedFile) ProtoMessage() {}
 
 func (x *ListedFile) ProtoReflect() protoreflect.Message {
-	mi := &file_write_proto_msgTypes[14]
+	mi := &file_write_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1035,7 +1147,7 @@ func (x *ListedFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListedFile.ProtoReflect.Descriptor instead.
 func (*ListedFile) Descriptor() ([]byte, []int) {
-	return file_write_proto_rawDescGZIP(), []int{14}
+	return file_write_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *ListedFile) GetName() []byte {
@@ -1061,7 +1173,7 @@ type RemoveFilesReply struct {
 
 func (x *RemoveFilesReply) Reset() {
 	*x = RemoveFilesReply{}
-	mi := &file_write_proto_msgTypes[15]
+	mi := &file_write_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1073,7 +1185,7 @@ func (x *RemoveFilesReply) String() string {
 func (*RemoveFilesReply) ProtoMessage() {}
 
 func (x *RemoveFilesReply) ProtoReflect() protoreflect.Message {
-	mi := &file_write_proto_msgTypes[15]
+	mi := &file_write_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1086,7 +1198,7 @@ func (x *RemoveFilesReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveFilesReply.ProtoReflect.Descriptor instead.
 func (*RemoveFilesReply) Descriptor() ([]byte, []int) {
-	return file_write_proto_rawDescGZIP(), []int{15}
+	return file_write_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *RemoveFilesReply) GetRemoved() []bool {
@@ -1105,7 +1217,7 @@ type XattrsRequest struct {
 
 func (x *XattrsRequest) Reset() {
 	*x = XattrsRequest{}
-	mi := &file_write_proto_msgTypes[16]
+	mi := &file_write_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1117,7 +1229,7 @@ func (x *XattrsRequest) String() string {
 func (*XattrsRequest) ProtoMessage() {}
 
 func (x *XattrsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_write_proto_msgTypes[16]
+	mi := &file_write_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1130,7 +1242,7 @@ func (x *XattrsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use XattrsRequest.ProtoReflect.Descriptor instead.
 func (*XattrsRequest) Descriptor() ([]byte, []int) {
-	return file_write_proto_rawDescGZIP(), []int{16}
+	return file_write_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *XattrsRequest) GetPath() []byte {
@@ -1149,7 +1261,7 @@ type XattrsReply struct {
 
 func (x *XattrsReply) Reset() {
 	*x = XattrsReply{}
-	mi := &file_write_proto_msgTypes[17]
+	mi := &file_write_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1161,7 +1273,7 @@ func (x *XattrsReply) String() string {
 func (*XattrsReply) ProtoMessage() {}
 
 func (x *XattrsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_write_proto_msgTypes[17]
+	mi := &file_write_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1174,7 +1286,7 @@ func (x *XattrsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use XattrsReply.ProtoReflect.Descriptor instead.
 func (*XattrsReply) Descriptor() ([]byte, []int) {
-	return file_write_proto_rawDescGZIP(), []int{17}
+	return file_write_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *XattrsReply) GetXattrs() []*Xattr {
@@ -1200,7 +1312,14 @@ const file_write_proto_rawDesc = "" +
 	"\x05paths\x18\x01 \x03(\fR\x05paths\x12 \n" +
 	"\vsubscribers\x18\x02 \x03(\tR\vsubscribers\"$\n" +
 	"\x0eCommittedReply\x12\x12\n" +
-	"\x04held\x18\x01 \x03(\bR\x04held\"I\n" +
+	"\x04held\x18\x01 \x03(\bR\x04held\"\x84\x01\n" +
+	"\x15KeepAttributesRequest\x12\x12\n" +
+	"\x04path\x18\x01 \x01(\fR\x04path\x12+\n" +
+	"\x04attr\x18\x02 \x01(\v2\x17.millrace.v2.AttrChangeR\x04attr\x12\x10\n" +
+	"\x03tag\x18\x03 \x01(\fR\x03tag\x12\x18\n" +
+	"\acreated\x18\x04 \x01(\bR\acreated\"<\n" +
+	"\x13KeepAttributesReply\x12%\n" +
+	"\x04attr\x18\x01 \x01(\v2\x11.millrace.v2.AttrR\x04attr\"I\n" +
 	"\x13AwaitHoldersRequest\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\fR\x04path\x12\x1e\n" +
 	"\n" +
@@ -1283,9 +1402,10 @@ const file_write_proto_rawDesc = "" +
 	"\rEDIT_OP_MKDIR\x10\x03\x12\x14\n" +
 	"\x10EDIT_OP_SET_ATTR\x10\x04\x12\x13\n" +
 	"\x0fEDIT_OP_SYMLINK\x10\x05\x12\x12\n" +
-	"\x0eEDIT_OP_CREATE\x10\x062\x99\x05\n" +
+	"\x0eEDIT_OP_CREATE\x10\x062\xf1\x05\n" +
 	"\fWriteService\x12G\n" +
-	"\tCommitted\x12\x1d.millrace.v2.CommittedRequest\x1a\x1b.millrace.v2.CommittedReply\x12P\n" +
+	"\tCommitted\x12\x1d.millrace.v2.CommittedRequest\x1a\x1b.millrace.v2.CommittedReply\x12V\n" +
+	"\x0eKeepAttributes\x12\".millrace.v2.KeepAttributesRequest\x1a .millrace.v2.KeepAttributesReply\x12P\n" +
 	"\fAwaitHolders\x12 .millrace.v2.AwaitHoldersRequest\x1a\x1e.millrace.v2.AwaitHoldersReply\x12G\n" +
 	"\tOpenWrite\x12\x1d.millrace.v2.OpenWriteRequest\x1a\x1b.millrace.v2.OpenWriteReply\x12G\n" +
 	"\tUnreserve\x12\x1d.millrace.v2.UnreserveRequest\x1a\x1b.millrace.v2.UnreserveReply\x12<\n" +
@@ -1308,67 +1428,74 @@ func file_write_proto_rawDescGZIP() []byte {
 }
 
 var file_write_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_write_proto_msgTypes = make([]protoimpl.MessageInfo, 18)
+var file_write_proto_msgTypes = make([]protoimpl.MessageInfo, 20)
 var file_write_proto_goTypes = []any{
 	(EditOp)(0),                   // 0: millrace.v2.EditOp
 	(*AuthorizeDraftRequest)(nil), // 1: millrace.v2.AuthorizeDraftRequest
 	(*AuthorizeDraftReply)(nil),   // 2: millrace.v2.AuthorizeDraftReply
 	(*CommittedRequest)(nil),      // 3: millrace.v2.CommittedRequest
 	(*CommittedReply)(nil),        // 4: millrace.v2.CommittedReply
-	(*AwaitHoldersRequest)(nil),   // 5: millrace.v2.AwaitHoldersRequest
-	(*AwaitHoldersReply)(nil),     // 6: millrace.v2.AwaitHoldersReply
-	(*OpenWriteRequest)(nil),      // 7: millrace.v2.OpenWriteRequest
-	(*OpenWriteReply)(nil),        // 8: millrace.v2.OpenWriteReply
-	(*UnreserveRequest)(nil),      // 9: millrace.v2.UnreserveRequest
-	(*UnreserveReply)(nil),        // 10: millrace.v2.UnreserveReply
-	(*EditRequest)(nil),           // 11: millrace.v2.EditRequest
-	(*EditFound)(nil),             // 12: millrace.v2.EditFound
-	(*EditReply)(nil),             // 13: millrace.v2.EditReply
-	(*RemoveFilesRequest)(nil),    // 14: millrace.v2.RemoveFilesRequest
-	(*ListedFile)(nil),            // 15: millrace.v2.ListedFile
-	(*RemoveFilesReply)(nil),      // 16: millrace.v2.RemoveFilesReply
-	(*XattrsRequest)(nil),         // 17: millrace.v2.XattrsRequest
-	(*XattrsReply)(nil),           // 18: millrace.v2.XattrsReply
-	(*AttrChange)(nil),            // 19: millrace.v2.AttrChange
-	(*Entry)(nil),                 // 20: millrace.v2.Entry
-	(*Xattr)(nil),                 // 21: millrace.v2.Xattr
-	(*S3Request)(nil),             // 22: millrace.v2.S3Request
-	(*S3Reply)(nil),               // 23: millrace.v2.S3Reply
+	(*KeepAttributesRequest)(nil), // 5: millrace.v2.KeepAttributesRequest
+	(*KeepAttributesReply)(nil),   // 6: millrace.v2.KeepAttributesReply
+	(*AwaitHoldersRequest)(nil),   // 7: millrace.v2.AwaitHoldersRequest
+	(*AwaitHoldersReply)(nil),     // 8: millrace.v2.AwaitHoldersReply
+	(*OpenWriteRequest)(nil),      // 9: millrace.v2.OpenWriteRequest
+	(*OpenWriteReply)(nil),        // 10: millrace.v2.OpenWriteReply
+	(*UnreserveRequest)(nil),      // 11: millrace.v2.UnreserveRequest
+	(*UnreserveReply)(nil),        // 12: millrace.v2.UnreserveReply
+	(*EditRequest)(nil),           // 13: millrace.v2.EditRequest
+	(*EditFound)(nil),             // 14: millrace.v2.EditFound
+	(*EditReply)(nil),             // 15: millrace.v2.EditReply
+	(*RemoveFilesRequest)(nil),    // 16: millrace.v2.RemoveFilesRequest
+	(*ListedFile)(nil),            // 17: millrace.v2.ListedFile
+	(*RemoveFilesReply)(nil),      // 18: millrace.v2.RemoveFilesReply
+	(*XattrsRequest)(nil),         // 19: millrace.v2.XattrsRequest
+	(*XattrsReply)(nil),           // 20: millrace.v2.XattrsReply
+	(*AttrChange)(nil),            // 21: millrace.v2.AttrChange
+	(*Attr)(nil),                  // 22: millrace.v2.Attr
+	(*Entry)(nil),                 // 23: millrace.v2.Entry
+	(*Xattr)(nil),                 // 24: millrace.v2.Xattr
+	(*S3Request)(nil),             // 25: millrace.v2.S3Request
+	(*S3Reply)(nil),               // 26: millrace.v2.S3Reply
 }
 var file_write_proto_depIdxs = []int32{
-	19, // 0: millrace.v2.AuthorizeDraftRequest.attr:type_name -> millrace.v2.AttrChange
-	19, // 1: millrace.v2.AuthorizeDraftReply.attr:type_name -> millrace.v2.AttrChange
-	20, // 2: millrace.v2.OpenWriteReply.entry:type_name -> millrace.v2.Entry
-	0,  // 3: millrace.v2.EditRequest.op:type_name -> millrace.v2.EditOp
-	19, // 4: millrace.v2.EditRequest.attr:type_name -> millrace.v2.AttrChange
-	12, // 5: millrace.v2.EditRequest.found:type_name -> millrace.v2.EditFound
-	12, // 6: millrace.v2.EditReply.found:type_name -> millrace.v2.EditFound
-	20, // 7: millrace.v2.EditReply.entry:type_name -> millrace.v2.Entry
-	15, // 8: millrace.v2.RemoveFilesRequest.files:type_name -> millrace.v2.ListedFile
-	21, // 9: millrace.v2.XattrsReply.xattrs:type_name -> millrace.v2.Xattr
-	3,  // 10: millrace.v2.WriteService.Committed:input_type -> millrace.v2.CommittedRequest
-	5,  // 11: millrace.v2.WriteService.AwaitHolders:input_type -> millrace.v2.AwaitHoldersRequest
-	7,  // 12: millrace.v2.WriteService.OpenWrite:input_type -> millrace.v2.OpenWriteRequest
-	9,  // 13: millrace.v2.WriteService.Unreserve:input_type -> millrace.v2.UnreserveRequest
-	11, // 14: millrace.v2.WriteService.Edit:input_type -> millrace.v2.EditRequest
-	14, // 15: millrace.v2.WriteService.RemoveFiles:input_type -> millrace.v2.RemoveFilesRequest
-	17, // 16: millrace.v2.WriteService.Xattrs:input_type -> millrace.v2.XattrsRequest
-	22, // 17: millrace.v2.WriteService.Forward:input_type -> millrace.v2.S3Request
-	1,  // 18: millrace.v2.WriteService.AuthorizeDraft:input_type -> millrace.v2.AuthorizeDraftRequest
-	4,  // 19: millrace.v2.WriteService.Committed:output_type -> millrace.v2.CommittedReply
-	6,  // 20: millrace.v2.WriteService.AwaitHolders:output_type -> millrace.v2.AwaitHoldersReply
-	8,  // 21: millrace.v2.WriteService.OpenWrite:output_type -> millrace.v2.OpenWriteReply
-	10, // 22: millrace.v2.WriteService.Unreserve:output_type -> millrace.v2.UnreserveReply
-	13, // 23: millrace.v2.WriteService.Edit:output_type -> millrace.v2.EditReply
-	16, // 24: millrace.v2.WriteService.RemoveFiles:output_type -> millrace.v2.RemoveFilesReply
-	18, // 25: millrace.v2.WriteService.Xattrs:output_type -> millrace.v2.XattrsReply
-	23, // 26: millrace.v2.WriteService.Forward:output_type -> millrace.v2.S3Reply
-	2,  // 27: millrace.v2.WriteService.AuthorizeDraft:output_type -> millrace.v2.AuthorizeDraftReply
-	19, // [19:28] is the sub-list for method output_type
-	10, // [10:19] is the sub-list for method input_type
-	10, // [10:10] is the sub-list for extension type_name
-	10, // [10:10] is the sub-list for extension extendee
-	0,  // [0:10] is the sub-list for field type_name
+	21, // 0: millrace.v2.AuthorizeDraftRequest.attr:type_name -> millrace.v2.AttrChange
+	21, // 1: millrace.v2.AuthorizeDraftReply.attr:type_name -> millrace.v2.AttrChange
+	21, // 2: millrace.v2.KeepAttributesRequest.attr:type_name -> millrace.v2.AttrChange
+	22, // 3: millrace.v2.KeepAttributesReply.attr:type_name -> millrace.v2.Attr
+	23, // 4: millrace.v2.OpenWriteReply.entry:type_name -> millrace.v2.Entry
+	0,  // 5: millrace.v2.EditRequest.op:type_name -> millrace.v2.EditOp
+	21, // 6: millrace.v2.EditRequest.attr:type_name -> millrace.v2.AttrChange
+	14, // 7: millrace.v2.EditRequest.found:type_name -> millrace.v2.EditFound
+	14, // 8: millrace.v2.EditReply.found:type_name -> millrace.v2.EditFound
+	23, // 9: millrace.v2.EditReply.entry:type_name -> millrace.v2.Entry
+	17, // 10: millrace.v2.RemoveFilesRequest.files:type_name -> millrace.v2.ListedFile
+	24, // 11: millrace.v2.XattrsReply.xattrs:type_name -> millrace.v2.Xattr
+	3,  // 12: millrace.v2.WriteService.Committed:input_type -> millrace.v2.CommittedRequest
+	5,  // 13: millrace.v2.WriteService.KeepAttributes:input_type -> millrace.v2.KeepAttributesRequest
+	7,  // 14: millrace.v2.WriteService.AwaitHolders:input_type -> millrace.v2.AwaitHoldersRequest
+	9,  // 15: millrace.v2.WriteService.OpenWrite:input_type -> millrace.v2.OpenWriteRequest
+	11, // 16: millrace.v2.WriteService.Unreserve:input_type -> millrace.v2.UnreserveRequest
+	13, // 17: millrace.v2.WriteService.Edit:input_type -> millrace.v2.EditRequest
+	16, // 18: millrace.v2.WriteService.RemoveFiles:input_type -> millrace.v2.RemoveFilesRequest
+	19, // 19: millrace.v2.WriteService.Xattrs:input_type -> millrace.v2.XattrsRequest
+	25, // 20: millrace.v2.WriteService.Forward:input_type -> millrace.v2.S3Request
+	1,  // 21: millrace.v2.WriteService.AuthorizeDraft:input_type -> millrace.v2.AuthorizeDraftRequest
+	4,  // 22: millrace.v2.WriteService.Committed:output_type -> millrace.v2.CommittedReply
+	6,  // 23: millrace.v2.WriteService.KeepAttributes:output_type -> millrace.v2.KeepAttributesReply
+	8,  // 24: millrace.v2.WriteService.AwaitHolders:output_type -> millrace.v2.AwaitHoldersReply
+	10, // 25: millrace.v2.WriteService.OpenWrite:output_type -> millrace.v2.OpenWriteReply
+	12, // 26: millrace.v2.WriteService.Unreserve:output_type -> millrace.v2.UnreserveReply
+	15, // 27: millrace.v2.WriteService.Edit:output_type -> millrace.v2.EditReply
+	18, // 28: millrace.v2.WriteService.RemoveFiles:output_type -> millrace.v2.RemoveFilesReply
+	20, // 29: millrace.v2.WriteService.Xattrs:output_type -> millrace.v2.XattrsReply
+	26, // 30: millrace.v2.WriteService.Forward:output_type -> millrace.v2.S3Reply
+	2,  // 31: millrace.v2.WriteService.AuthorizeDraft:output_type -> millrace.v2.AuthorizeDraftReply
+	22, // [22:32] is the sub-list for method output_type
+	12, // [12:22] is the sub-list for method input_type
+	12, // [12:12] is the sub-list for extension type_name
+	12, // [12:12] is the sub-list for extension extendee
+	0,  // [0:12] is the sub-list for field type_name
 }
 
 func init() { file_write_proto_init() }
@@ -1383,7 +1510,7 @@ func file_write_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_write_proto_rawDesc), len(file_write_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   18,
+			NumMessages:   20,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -20,6 +20,7 @@ const _ = grpc.SupportPackageIsVersion9
 
 const (
 	WriteService_Committed_FullMethodName      = "/millrace.v2.WriteService/Committed"
+	WriteService_KeepAttributes_FullMethodName = "/millrace.v2.WriteService/KeepAttributes"
 	WriteService_AwaitHolders_FullMethodName   = "/millrace.v2.WriteService/AwaitHolders"
 	WriteService_OpenWrite_FullMethodName      = "/millrace.v2.WriteService/OpenWrite"
 	WriteService_Unreserve_FullMethodName      = "/millrace.v2.WriteService/Unreserve"
@@ -39,6 +40,9 @@ type WriteServiceClient interface {
 	// Committed is how a worker tells that it has written files. When it is answered, no
 	// master gives an earlier answer about them any more. The invalidation follows.
 	Committed(ctx context.Context, in *CommittedRequest, opts ...grpc.CallOption) (*CommittedReply, error)
+	// KeepAttributes is how a worker enters the attributes of a file that it writes through to a bucket
+	// in the attribute index. When it is answered, they survive the leader.
+	KeepAttributes(ctx context.Context, in *KeepAttributesRequest, opts ...grpc.CallOption) (*KeepAttributesReply, error)
 	// AwaitHolders follows Committed for a file that is held. It returns when the mounts and
 	// gateways that may have cached its name have dropped it, or have had their time to.
 	AwaitHolders(ctx context.Context, in *AwaitHoldersRequest, opts ...grpc.CallOption) (*AwaitHoldersReply, error)
@@ -75,6 +79,16 @@ func (c *writeServiceClient) Committed(ctx context.Context, in *CommittedRequest
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(CommittedReply)
 	err := c.cc.Invoke(ctx, WriteService_Committed_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *writeServiceClient) KeepAttributes(ctx context.Context, in *KeepAttributesRequest, opts ...grpc.CallOption) (*KeepAttributesReply, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(KeepAttributesReply)
+	err := c.cc.Invoke(ctx, WriteService_KeepAttributes_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -173,6 +187,9 @@ type WriteServiceServer interface {
 	// Committed is how a worker tells that it has written files. When it is answered, no
 	// master gives an earlier answer about them any more. The invalidation follows.
 	Committed(context.Context, *CommittedRequest) (*CommittedReply, error)
+	// KeepAttributes is how a worker enters the attributes of a file that it writes through to a bucket
+	// in the attribute index. When it is answered, they survive the leader.
+	KeepAttributes(context.Context, *KeepAttributesRequest) (*KeepAttributesReply, error)
 	// AwaitHolders follows Committed for a file that is held. It returns when the mounts and
 	// gateways that may have cached its name have dropped it, or have had their time to.
 	AwaitHolders(context.Context, *AwaitHoldersRequest) (*AwaitHoldersReply, error)
@@ -207,6 +224,9 @@ type UnimplementedWriteServiceServer struct{}
 
 func (UnimplementedWriteServiceServer) Committed(context.Context, *CommittedRequest) (*CommittedReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method Committed not implemented")
+}
+func (UnimplementedWriteServiceServer) KeepAttributes(context.Context, *KeepAttributesRequest) (*KeepAttributesReply, error) {
+	return nil, status.Error(codes.Unimplemented, "method KeepAttributes not implemented")
 }
 func (UnimplementedWriteServiceServer) AwaitHolders(context.Context, *AwaitHoldersRequest) (*AwaitHoldersReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method AwaitHolders not implemented")
@@ -267,6 +287,24 @@ func _WriteService_Committed_Handler(srv interface{}, ctx context.Context, dec f
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(WriteServiceServer).Committed(ctx, req.(*CommittedRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _WriteService_KeepAttributes_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(KeepAttributesRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(WriteServiceServer).KeepAttributes(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: WriteService_KeepAttributes_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(WriteServiceServer).KeepAttributes(ctx, req.(*KeepAttributesRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -414,6 +452,10 @@ var WriteService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "Committed",
 			Handler:    _WriteService_Committed_Handler,
+		},
+		{
+			MethodName: "KeepAttributes",
+			Handler:    _WriteService_KeepAttributes_Handler,
 		},
 		{
 			MethodName: "AwaitHolders",

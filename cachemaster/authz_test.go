@@ -146,7 +146,7 @@ func TestEveryMethodAndRole(t *testing.T) {
 	allowed := map[string][]string{}
 	for who, names := range map[string]string{
 		"master":                      "Found Announce CheckState RejectState WriteJobFile ReadJobFile AwaitFollowers PostEvents",
-		"worker":                      "Register Heartbeat ReportBlocks FindBlocks Committed AwaitHolders ChangeSegments Commit StepDraft Extents StatFile AuthorizeTicket AuthorizeDraft",
+		"worker":                      "Register Heartbeat ReportBlocks FindBlocks Committed KeepAttributes AwaitHolders ChangeSegments Commit StepDraft Extents StatFile AuthorizeTicket AuthorizeDraft",
 		"gateway":                     "SigningKey VerifySignature VerifyToken",
 		admins + " worker gateway":    "RightsOf",
 		admins + " admin:/a":          "ChangeRule",

@@ -80,6 +80,9 @@ func (m *instance) run(ctx context.Context, ending func(error)) (err error) {
 	// The stop order: hand over leadership, stop RPC, scheduler, Raft, bbolt.
 	if m.raft.Running() {
 		m.dirTimes.PrepareHandOver(background)
+		if m.raft.Leading() {
+			m.attrLog.SaveAtStop(background)
+		}
 		m.node.HandOver(background)
 	}
 	m.raft.Stop()
@@ -106,6 +109,7 @@ func (m *instance) runAsMember(ctx context.Context) {
 // prepareToLead resets what this master may remember of an earlier term.
 func (m *instance) prepareToLead() {
 	m.ns.Forget()
+	m.attrLog.TakeOver()
 	m.editor.TakeOver(mounts.WritablePaths(m.store.State()))
 	m.invalidations.TakeOver()
 	m.native.TakeOver()
@@ -118,8 +122,8 @@ func (m *instance) runAsLeader(ctx context.Context) {
 	defer m.members.Changed.Notify()
 	runAll(ctx,
 		func(ctx context.Context) { m.ns.Refresh(ctx, m.clock.After) },
-		m.invalidations.Run, m.dirTimes.Run, m.rules.CheckVersions, m.mounts.SweepUploads, m.jobs.Run, m.native.Run, m.native.Upkeep.Run,
-		m.native.Uploader.Run, m.snapshots.Run, m.integrity.Lead,
+		m.invalidations.Run, m.dirTimes.Run, m.attrLog.Run, m.rules.CheckVersions, m.mounts.SweepUploads, m.mounts.GrowCopies,
+		m.jobs.Run, m.native.Run, m.native.Upkeep.Run, m.native.Uploader.Run, m.snapshots.Run, m.integrity.Lead,
 	)
 }
 

@@ -11,6 +11,7 @@ import (
 	"millrace/cachemaster/blockmap"
 	"millrace/cachemaster/edit"
 	"millrace/cachemaster/fsm"
+	"millrace/cachemaster/internal/attrindex"
 	"millrace/cachemaster/internal/authz"
 	"millrace/cachemaster/internal/await"
 	"millrace/cachemaster/internal/consensus"
@@ -67,6 +68,7 @@ type parts struct {
 	jobs          *scheduler.Scheduler
 	invalidations *invalidation.Service
 	dirTimes      *dirtimes.Times
+	attrLog       *attrindex.Log
 	editor        *edit.Editor
 	modes         *modes.Guard
 	dirLeases     *dirlease.Table
@@ -156,6 +158,10 @@ func (m *instance) wireServices() {
 	m.dirTimes = dirtimes.New(dirtimes.Deps{
 		Raft: m.raft, Saved: m.store.DirTime, PlaceOf: m.ns.PlaceOf, Now: m.clock.Now, Log: m.log,
 	})
+	m.attrLog = attrindex.NewLog(attrindex.LogDeps{
+		Apply: m.raft.Apply, State: m.store.State, Logged: m.store.LoggedAttributes, IndexOf: m.ns.Index, AwaitMounts: m.members.AwaitMounts, Log: m.log,
+	})
+	m.ns.UseAttrLog(m.attrLog)
 	m.ns.OnChange(m.invalidations.Listed)
 	m.editor = edit.New(m.ns, m.stores, m.clock.Now, m.invalidations.Written)
 	m.editor.OnTouch(m.dirTimes.Touch)
@@ -183,7 +189,7 @@ func (m *instance) wireServices() {
 		BlockSize: cfg.BlockSize, FreshnessTTL: cfg.FreshnessTTL.Std(), UFSTimeout: cfg.UFSTimeout.Std(), ProbeTimeout: cfg.ProbeTimeout,
 	}, mounts.Deps{
 		Raft: m.raft, Store: m.store, Stores: m.stores, Watch: m.watch,
-		Members: m.members, Workers: m.workers, Invalidate: m.rebound, Flush: m.native.FlushAll,
+		Members: m.members, Workers: m.workers, Invalidate: m.rebound, Flush: m.native.FlushAll, FreeByDomain: m.native.FreeByDomain,
 		MountsChanged: m.mountsChanged, Clock: m.clock, Log: m.log,
 	})
 	m.rules = &rules.Service{

@@ -38,7 +38,10 @@ func (w member) HeartbeatRequest() *api.HeartbeatRequest {
 		MountsVersion: w.mounts.Version(), PlacementEpoch: w.owners.Epoch(),
 		Hottest: w.heat.hottest(), Build: w.build(), UfsTroubles: w.ufsErrors(), RulesVersion: w.rules.version(),
 		Security: ownSecurity(w.deps.Security),
-		Writes:   &api.WorkerWrites{Accepting: w.owners.Share() > 0, Drafts: int64(w.writes.Drafts() + w.native.Drafts()), HandsOver: w.native.HandsOver()},
+		Writes: &api.WorkerWrites{
+			Accepting: w.owners.Share() > 0, Drafts: int64(w.writes.Drafts() + w.native.Drafts()), HandsOver: w.native.HandsOver(),
+			IdleMs: w.sender.Idle().Milliseconds(),
+		},
 	}
 	if err := w.native.Node.Disks.Fault(); err != nil {
 		in.Writes.DiskFault = strings.ToValidUTF8(err.Error(), "?")

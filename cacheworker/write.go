@@ -192,5 +192,5 @@ func (w *Worker) target(mountID uint64, p string) (writes.Target, error) {
 	case !ufs.Writable(to.Mount.GetOptions()):
 		return to, errs.E(errs.ReadOnly, "", "", errors.New("the under-store is read-only")).WithHint("its option write=through or write=back allows writing")
 	}
-	return to, nil
+	return to, ufs.CheckNotIndex(to.Mount.GetUri(), p)
 }

@@ -48,20 +48,13 @@ func (h *writeHost) Store(ctx context.Context, mount uint64) (ufs.Store, func(),
 	return h.w.mounts.Store(ctx, mount)
 }
 
-// Committed implements writes.Host.
-func (h *writeHost) Committed(ctx context.Context, paths []string) error {
-	r := &api.CommittedRequest{}
-	for _, p := range paths {
-		r.Paths = append(r.Paths, []byte(p))
-	}
-	_, err := h.Announce(ctx, r)
-	return err
+// Target implements writes.Host.
+func (h *writeHost) Target(mount uint64, p string) (writes.Target, error) {
+	return h.w.target(mount, p)
 }
 
 // Sender lets writes share their windows with write-back and copy jobs.
 func (h *writeHost) Sender() *sender.Sender { return h.w.sender }
-
-var _ writes.Leader = (*writeHost)(nil)
 
 // Announce implements writes.Leader.
 func (h *writeHost) Announce(ctx context.Context, r *api.CommittedRequest) (*api.CommittedReply, error) {
@@ -71,6 +64,11 @@ func (h *writeHost) Announce(ctx context.Context, r *api.CommittedRequest) (*api
 // AwaitHolders implements writes.Leader.
 func (h *writeHost) AwaitHolders(ctx context.Context, r *api.AwaitHoldersRequest) error {
 	return h.w.masters.AwaitHolders(ctx, r)
+}
+
+// KeepAttributes implements writes.Leader.
+func (h *writeHost) KeepAttributes(ctx context.Context, r *api.KeepAttributesRequest) (*api.KeepAttributesReply, error) {
+	return h.w.masters.KeepAttributes(ctx, r)
 }
 
 // file returns how a written version is kept: as a replica, unless this worker owns it.

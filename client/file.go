@@ -59,6 +59,9 @@ func (c *Client) OpenEntry(ctx context.Context, e *Entry) (*File, error) {
 	if e.Dir {
 		return nil, errs.E(errs.IsDir, "open", e.Path, nil)
 	}
+	if err := e.CheckBytes(); err != nil {
+		return nil, err
+	}
 	if c.tasks.closed.Load() {
 		return nil, errs.E(errs.Invalid, "open", e.Path, fs.ErrClosed)
 	}

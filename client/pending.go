@@ -68,6 +68,8 @@ type FlushProgress struct {
 	Bytes   int64  `json:"bytes"`
 	Cause   string `json:"cause,omitempty"` // why uploads fail at present
 	Mark    uint64 `json:"-"`               // for FlushOptions
+	// Idle is for how long no upload has made progress, as when the under-store accepts connections and does not answer.
+	Idle time.Duration `json:"-"`
 }
 
 // String says how much is pending, and why.
@@ -124,7 +126,8 @@ func (e *FlushError) Unwrap() error {
 // Flush returns when the under-stores have all that was committed at and below a path before the
 // call. It starts these uploads at once, also those that were refused earlier. Refusals and
 // conflicts are a *FlushError, for errors.As. While an under-store is away, Flush waits until ctx
-// ends; the uploads go on without it. Where nothing has write=back, it returns at once.
+// ends; the uploads go on without it. Where nothing has write=back, it returns at once. A path that does
+// not exist is ErrNotFound, unless it was removed lately.
 func (c *Client) Flush(ctx context.Context, p string, o FlushOptions) error {
 	const op = "flush"
 	p, err := clean(op, p)
@@ -149,6 +152,7 @@ func (c *Client) Flush(ctx context.Context, p string, o FlushOptions) error {
 		}
 		o.Resume = false
 		left = FlushProgress{Changes: reply.GetKeys(), Bytes: reply.GetBytes(), Cause: reply.GetCause(), Mark: reply.GetMark()}
+		left.Idle = time.Duration(reply.GetIdleMs()) * time.Millisecond
 		if o.Progress != nil {
 			o.Progress(left)
 		}

@@ -69,7 +69,7 @@ func TestFlushKeepsItsMarkUnderANewLeader(t *testing.T) {
 		told = append(told, p)
 		first.master.set(func() { first.master.leader = second.master.addr })
 	}})
-	if err != nil || !cmp.Equal(told, []FlushProgress{{2, 10, "away", 7}}) || !cmp.Equal(second.marks, []uint64{7}) {
+	if err != nil || !cmp.Equal(told, []FlushProgress{{Changes: 2, Bytes: 10, Cause: "away", Mark: 7}}) || !cmp.Equal(second.marks, []uint64{7}) {
 		t.Errorf("%v; progress %v; the new leader got the marks %v", err, told, second.marks)
 	}
 }

@@ -19,7 +19,7 @@ import (
 )
 
 // RecoveryFile is what was written with WriteOptions.Recover and could not be stored. A worker
-// keeps it for a day. Without a Worker, it is a version of a native or write-back file whose rewrite
+// stores it when the under-store takes it, or else keeps it for a day. Without a Worker, it is a version of a native or write-back file whose rewrite
 // through a mount has ended without a close.
 type RecoveryFile struct {
 	ID     string    `json:"id"`
@@ -28,7 +28,7 @@ type RecoveryFile struct {
 	Append bool      `json:"append"` // it is bytes to be appended
 	Reason string    `json:"reason"` // why it was not stored
 	Since  time.Time `json:"since"`
-	Until  time.Time `json:"until"` // when it is removed
+	Until  time.Time `json:"until,omitzero"` // when it is removed; missing while the worker tries to store it
 	Worker string    `json:"worker"`
 	Dir    string    `json:"dir"` // on the worker's host
 }
@@ -72,7 +72,7 @@ func (c *Client) recoveryFilesOf(ctx context.Context, worker block.WorkerID) (fi
 			after = f.GetId()
 			files = append(files, RecoveryFile{
 				ID: after, Path: string(f.GetPath()), Size: f.GetSize(), Append: f.GetAppend(), Reason: string(f.GetReason()),
-				Since: time.UnixMilli(f.GetSinceMs()), Until: time.UnixMilli(f.GetUntilMs()),
+				Since: time.UnixMilli(f.GetSinceMs()), Until: timeOrZero(f.GetUntilMs()),
 				Worker: string(worker), Dir: string(f.GetDir()),
 			})
 		}

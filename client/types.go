@@ -2,8 +2,11 @@ package client
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
+	"slices"
 	"strings"
+	"syscall"
 	"time"
 
 	"millrace/block"
@@ -24,8 +27,8 @@ type Entry struct {
 	Writable bool `json:"-"`
 	// ReadOnlyStore says of an entry with an Inode that its under-store is bound read-only, so nobody changes it.
 	ReadOnlyStore bool `json:"-"`
-	// Attr is nil unless the under-store is native, or has write=through and keeps attributes. Without
-	// it, changes of mode, owner and times have no effect, or with StrictAttr are refused.
+	// Attr is nil unless the under-store is native, or a writable file system, or the attribute index of its
+	// bucket has the name. StrictAttr says that a bucket refuses changes of mode, owner and times.
 	Attr       *Attr `json:"-"`
 	StrictAttr bool  `json:"-"`
 	// WriteBack says that its under-store has write=back. Then it has an Inode while the cluster's
@@ -64,6 +67,19 @@ type Entry struct {
 
 // IsLink reports whether the entry is a symbolic link. Dir and Size describe what it leads to.
 func (e *Entry) IsLink() bool { return e.Attr != nil && e.Attr.Link != "" }
+
+// CheckBytes returns ErrInvalid for an entry that has no bytes to read: a pipe, socket or device, or a
+// symbolic link that the cluster does not follow.
+func (e *Entry) CheckBytes() error {
+	switch i := e.Inode(); {
+	case e.IsLink() && !e.Attr.Followed:
+		return errs.E(errs.Invalid, "open", e.Path, fmt.Errorf("it is a symbolic link to %q, which is missing, absolute, outside of its under-store or not trusted", e.Attr.Link)).
+			WithHint("name the file that it leads to, or read it through a mount")
+	case i != nil && !slices.Contains([]uint32{syscall.S_IFREG, syscall.S_IFDIR, syscall.S_IFLNK}, i.Type):
+		return errs.E(errs.Invalid, "open", e.Path, errors.New("it is a pipe, socket or device")).WithHint("use it through a mount, or copy it with `millrace copy`")
+	}
+	return nil
+}
 
 // The values of Info.Type.
 const (

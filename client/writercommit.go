@@ -113,7 +113,7 @@ func (w *Writer) commit(pieces []int64) error {
 		Open: w.how.Unasked, Unclosed: w.how.Unclosed, Log: w.how.Log, Aside: w.how.Aside,
 	}
 	if w.o.Exclusive || w.o.IfVersion != "" {
-		r.Tag, r.Commit.Strict, r.Commit.Exclusive = []byte(w.wantedTag()), true, w.provisional
+		r.Tag, r.Commit.Strict, r.Commit.Exclusive = []byte(w.wantedTag()), true, w.provisional || w.o.Exclusive && w.o.Recover && !w.inTree
 	}
 	asked := time.Now()
 	var reply *api.DraftReply

@@ -36,7 +36,7 @@ type WriteOptions struct {
 	Headers map[string]string
 	// S3Upload counts only in CloseAs, of a writer without Keep.
 	S3Upload *S3Upload
-	// Recover has the worker keep for a day what was written and is not stored in the end,
+	// Recover has the worker keep what was written and is not stored in the end, and try again after an outage,
 	// unless the writer is aborted; see RecoveryFiles. It is for writers whose errors may
 	// reach nobody, as those of a mount. Native under-stores keep nothing for it.
 	Recover bool

@@ -9,16 +9,23 @@ import (
 	"strings"
 
 	"millrace/internal/errs"
+	"millrace/internal/ufskind"
 )
 
-// OptionAttributes says what becomes of chmod, chown and utimes on a store that is no
-// Attributes. With AttributesIgnore, the default, they succeed without effect; with
-// AttributesStrict they are refused.
+// OptionAttributes says what becomes of chmod, chown and utimes in a bucket under write-through. With
+// AttributesKeep, the default, the attribute index keeps them. With AttributesIgnore they succeed without effect, and
+// with AttributesStrict they are refused.
 const (
 	OptionAttributes = "attributes"
+	AttributesKeep   = "keep"
 	AttributesIgnore = "ignore"
 	AttributesStrict = "strict"
 )
+
+// IndexesAttr reports whether the attribute index keeps the modes, owners and times that are written through.
+func IndexesAttr(uri string, options map[string]string) bool {
+	return ufskind.Of(uri).Bucket && cmp.Or(options[OptionAttributes], AttributesKeep) == AttributesKeep && options[OptionIndex] != IndexOff
+}
 
 // The requests that an Observer is told of.
 const (

@@ -8,6 +8,7 @@ import (
 	"strconv"
 	"strings"
 
+	"millrace/internal/errs"
 	"millrace/internal/size"
 	"millrace/internal/ufskind"
 )
@@ -98,8 +99,19 @@ func ParseTreeTag(tag string) (content, version uint64) {
 // did not fit on the workers' disks, until it is copied to the file's own key.
 const StagedPrefix = ".millrace-staged-"
 
+// IndexName is that of a bucket's attribute index.
+const IndexName = ".millrace-manifest.index.jsonl.gz"
+
+// CheckNotIndex refuses a user's change of an attribute index, which says who may read the files beside and below it.
+func CheckNotIndex(uri, p string) error {
+	if path.Base(p) == IndexName && ufskind.Of(uri).Bucket {
+		return errs.Errorf(errs.Invalid, "the name %s is reserved for the attribute index", IndexName)
+	}
+	return nil
+}
+
 // OptionIndex says whether a bucket's attribute index is used. Without it, that is so under write-back, and
-// if the bucket had one when it was bound.
+// once one is found or begun.
 const (
 	OptionIndex = "index"
 	IndexOn     = "on"

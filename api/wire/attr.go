@@ -15,7 +15,7 @@ func FromAttr(a *attr.Attr) *api.Attr {
 		return nil
 	}
 	m := &api.Attr{Mode: a.Mode, Uid: a.UID, Gid: a.GID, AtimeNs: FromTime(a.ATime), CtimeNs: FromTime(a.CTime), Link: []byte(a.Link)}
-	m.Indexed, m.Unset, m.Origin = a.Indexed, uint32(a.Unset), []byte(a.Origin)
+	m.Indexed, m.Unset, m.Origin, m.Followed = a.Indexed, uint32(a.Unset), []byte(a.Origin), a.Followed
 	m.Acl, m.DefaultAcl, m.KeepsAcls = []byte(a.ACL), []byte(a.DefaultACL), a.KeepsACLs
 	if i := a.Inode; i != nil {
 		m.Inode = &api.Inode{
@@ -36,7 +36,7 @@ func ToAttr(m *api.Attr) *attr.Attr {
 	a := &attr.Attr{
 		Mode: m.GetMode(), UID: m.GetUid(), GID: m.GetGid(),
 		ATime: ToTime(m.GetAtimeNs()), CTime: ToTime(m.GetCtimeNs()), Link: string(m.GetLink()),
-		Indexed: m.GetIndexed(), Unset: attr.Unset(m.GetUnset()), Origin: attr.Origin(m.GetOrigin()),
+		Indexed: m.GetIndexed(), Unset: attr.Unset(m.GetUnset()), Origin: attr.Origin(m.GetOrigin()), Followed: m.GetFollowed(),
 		ACL: attr.ACL(m.GetAcl()), DefaultACL: attr.ACL(m.GetDefaultAcl()), KeepsACLs: m.GetKeepsAcls(),
 	}
 	if i := m.GetInode(); i != nil {

@@ -29,7 +29,7 @@ func (e *Editor) RemoveFiles(ctx context.Context, dir string, files []Listed) ([
 	for i, f := range files {
 		paths[i], objects[i] = path.Join(dir, f.Name), ufs.Object{Path: ufs.Join(at.Path, f.Name), Tag: f.Tag}
 		switch {
-		case f.Name == "" || strings.Contains(f.Name, "/") || !ufs.ValidPath(f.Name) || namespace.CheckPath(paths[i]) != nil:
+		case f.Name == "" || strings.Contains(f.Name, "/") || !ufs.ValidPath(f.Name) || namespace.CheckPath(paths[i]) != nil || f.Name == ufs.IndexName:
 			return nil, errs.Errorf(errs.Invalid, "%q is no name of a file", f.Name)
 		case e.ns.HoldsMounts(paths[i]):
 			return nil, errs.Errorf(errs.Busy, "an under-store is bound at or below %s", paths[i])

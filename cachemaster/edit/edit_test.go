@@ -14,6 +14,8 @@ import (
 	"time"
 
 	"millrace/cachemaster/fsm"
+	"millrace/cachemaster/internal/attrindex"
+	"millrace/cachemaster/internal/manifest"
 	"millrace/cachemaster/namespace"
 	"millrace/internal/attr"
 	"millrace/internal/errs"
@@ -65,10 +67,21 @@ func onBoth(t *testing.T, test func(*rig)) {
 	t.Run("s3", func(t *testing.T) { test(bucketRig(t)) })
 }
 
+// savingLog stands in for Raft by saving each change to the bucket.
+type savingLog struct{}
+
+func (savingLog) Enter(ctx context.Context, _ fsm.Mount, x *attrindex.Index, lines ...*manifest.Line) error {
+	for _, l := range lines {
+		x.Set(l)
+	}
+	return x.Save(ctx)
+}
+
 // newLeader replaces the editor by one that remembers nothing.
 func (r *rig) newLeader() {
 	stores := namespace.NewStores(ufs.Registry{"file": localfs.Open, "s3": s3fs.Open}, nil, nil, slog.New(slog.DiscardHandler))
 	ns := namespace.New(namespace.DefaultConfig(), time.Now, func() *fsm.State { return r.state }, stores)
+	ns.UseAttrLog(savingLog{})
 	r.t.Cleanup(func() { ns.Close(); stores.Close() })
 	r.Editor = New(ns, stores, time.Now, func(_, _ []string) {})
 }

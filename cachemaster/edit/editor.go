@@ -90,6 +90,9 @@ func (e *Editor) Do(ctx context.Context, r Request, announce func(Found) error) 
 	if errors.Is(err, errs.ReadOnly) && r.Op == Mkdir {
 		return e.mkdirReadOnly(ctx, &r, err)
 	}
+	if err == nil && r.Op == Rename {
+		err = ufs.CheckNotIndex(at.Mount.URI, r.To)
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -105,6 +108,7 @@ type change struct {
 	store    ufs.Writer
 	attrs    ufs.Attributes   // nil if the under-store keeps none
 	unlinker ufs.BatchRemover // nil unless it is an object store
+	shown    ufs.Info         // what is at Path if the attribute index has a line for it
 	acted    bool
 }
 
@@ -192,7 +196,7 @@ func (e *Editor) writable(p string) (namespace.Place, error) {
 		return at, errs.Errorf(errs.ReadOnly, "the under-store at %s is read-only", at.Mount.Path).
 			WithHint("to allow writing: millrace ufs set " + string(at.Mount.Path) + " write=through")
 	}
-	return at, nil
+	return at, ufs.CheckNotIndex(at.Mount.URI, p)
 }
 
 // mkdirReadOnly answers a mkdir where nothing can be made. As in POSIX, it counts for
@@ -211,10 +215,10 @@ func (e *Editor) mkdirReadOnly(ctx context.Context, r *Request, refusal error) (
 // Xattrs returns the extended attributes of p.
 func (e *Editor) Xattrs(ctx context.Context, p string) (map[string][]byte, error) {
 	at, err := e.writable(p)
-	if errors.Is(err, errs.ReadOnly) {
-		return nil, errs.Errorf(errs.Unsupported, "only under-stores with write=through show extended attributes")
+	if errors.Is(err, errs.ReadOnly) && at.Mount.Tree() == nil && e.ns.Index(at.Mount) == nil {
+		return nil, errs.Errorf(errs.Unsupported, "a read-only under-store shows no extended attributes")
 	}
-	if err != nil {
+	if err != nil && !errors.Is(err, errs.ReadOnly) {
 		return nil, err
 	}
 	return e.providerOf(at.Mount).xattrs(ctx, at)

@@ -12,7 +12,7 @@ import (
 
 func (c *change) plan(ctx context.Context) (plan, error) {
 	if c.Op == SetAttr && c.attrs == nil {
-		return c.ignoreAttr(ctx)
+		return c.indexAttr(ctx)
 	}
 	if p, ok := c.planFromCache(ctx); ok {
 		return p, nil
@@ -77,6 +77,9 @@ func (c *change) remove(ctx context.Context, what ufs.Info) (plan, error) {
 		if c.takesAnyVersion() {
 			remove = c.unlinker.Unlink
 		}
+		if x := c.e.ns.Index(c.at.Mount); isDir(what) && x.HasIndexIn(what.Path) {
+			_ = x.Save(ctx) // which removes it if no line is left; else the directory is not empty
+		}
 		err := remove(ctx, what, c.Prune)
 		if errors.Is(err, errs.NotEmpty) {
 			c.e.ns.Wrote(c.paths(), nil) // its cached listing may lack what is in the way
@@ -97,6 +100,8 @@ func (c *change) pruned(ctx context.Context) {
 
 func (c *change) mkdir(ctx context.Context, there ufs.Info) (plan, error) {
 	switch {
+	case there.Type == ufs.Dir && c.Found != nil && !c.Attr.IsZero(): // the earlier attempt may have ended before this
+		return plan{found: there}, c.e.ns.KeepAttr(ctx, c.at.Mount, new(there), c.Attr, namespace.Amended)
 	case there.Type == ufs.Dir && (c.Parents || c.Found != nil):
 		return plan{found: there}, nil
 	case exists(there):
@@ -106,6 +111,9 @@ func (c *change) mkdir(ctx context.Context, there ufs.Info) (plan, error) {
 	}
 	return plan{act: func() (ufs.Info, error) {
 		info, err := c.e.ns.MakeDir(c.at, func() (ufs.Info, error) { return c.store.Mkdir(ctx, c.at.Path, c.Attr) })
+		if err == nil {
+			err = c.e.ns.KeepAttr(ctx, c.at.Mount, new(info), c.Attr, namespace.Created)
+		}
 		c.e.madeDir(c.Path)
 		if c.Parents && errors.Is(err, errs.Exists) {
 			if f, _ := c.e.stat(ctx, c.Path, true); f.Info.Type == ufs.Dir { // it came with a file in it
@@ -156,9 +164,8 @@ func (c *change) setAttr(ctx context.Context, what ufs.Info) (plan, error) {
 	}}, c.appliesTo(what)
 }
 
-// ignoreAttr answers for an under-store that keeps no attributes. Programs such as tar
-// set modes and times of all that they write, and would fail if that did.
-func (c *change) ignoreAttr(ctx context.Context) (plan, error) {
+// indexAttr is setAttr for a bucket, whose attribute index keeps modes, owners and times.
+func (c *change) indexAttr(ctx context.Context) (plan, error) {
 	f, err := c.e.stat(ctx, c.Path, false)
 	if err == nil && c.appliesTo(f.Info) != nil {
 		f, err = c.e.stat(ctx, c.Path, true)
@@ -169,6 +176,11 @@ func (c *change) ignoreAttr(ctx context.Context) (plan, error) {
 		err = errs.Errorf(errs.Unsupported, "this under-store keeps no extended attributes or ACLs")
 	case !c.Attr.IsZero() && namespace.StrictAttr(c.at.Mount):
 		err = errs.Errorf(errs.Unsupported, "this under-store keeps no modes, owners or times, and has attributes=strict")
+	case ufs.IndexesAttr(c.at.Mount.URI, c.at.Mount.Options):
+		return plan{found: f.Info, act: func() (ufs.Info, error) {
+			defer c.e.tell(c.paths(), nil) // the cached object is as it was
+			return f.Info, c.e.ns.KeepAttr(ctx, c.at.Mount, new(f.Info), c.Attr, namespace.Amended)
+		}}, nil
 	}
 	return plan{found: f.Info}, err
 }

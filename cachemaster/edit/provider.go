@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"millrace/cachemaster/fsm"
+	"millrace/cachemaster/internal/manifest"
 	"millrace/cachemaster/namespace"
 	"millrace/internal/errs"
 	"millrace/internal/s3call"
@@ -54,8 +55,8 @@ func (e ufsProvider) change(ctx context.Context, at namespace.Place, r Request, 
 	}
 	defer unlock()
 
-	before := e.indexed(ctx, r.Path)
-	if linkOf(before.Info) != "" && r.IfVersion == before.Info.Tag { // which is that of what it leads to
+	c.shown = e.indexed(ctx, r.Path).Info
+	if linkOf(c.shown) != "" && r.IfVersion == c.shown.Tag { // which is that of what it leads to
 		c.IfVersion = ""
 	}
 	o := c.once(ctx, func(f Found) error {
@@ -66,7 +67,7 @@ func (e ufsProvider) change(ctx context.Context, at namespace.Place, r Request, 
 		return nil
 	})
 	if o.err == nil && c.acted && (r.Op == Rename || r.Op == Remove) {
-		e.ns.Moved(ctx, &before, o.info)
+		o.err = e.ns.Moved(ctx, at, c.shown, o.info)
 	}
 	if o.err != nil || !exists(o.info) {
 		return nil, o.err
@@ -84,10 +85,8 @@ func (e ufsProvider) change(ctx context.Context, at namespace.Place, r Request, 
 // indexed returns what is at p if the attribute index has a line for it, and else the zero value.
 func (e *Editor) indexed(ctx context.Context, p string) (f namespace.File) {
 	at, _ := e.ns.PlaceOf(p)
-	if x := e.ns.Index(at.Mount); x != nil {
-		if checked, _ := x.State(); checked.IsZero() || cmp.Or(x.Get(at.Path), x.Get(at.Path+"/")) != nil {
-			f, _ = e.ns.Stat(ctx, p, false) // the change meets what is wrong with the name
-		}
+	if e.ns.MayHaveLine(ctx, at) {
+		f, _ = e.ns.Stat(ctx, p, false) // the change meets what is wrong with the name
 	}
 	if !f.Info.Attr.IsIndexed() {
 		return namespace.File{}
@@ -112,10 +111,20 @@ func (e ufsProvider) removeFiles(ctx context.Context, at namespace.Place, paths 
 	defer unlock()
 	defer e.changed(paths, nil)
 	removed, err := remover.RemoveFiles(ctx, at.Path, objects)
-	return removed, fromStore(err)
+	var gone []string
+	for i := range removed {
+		if removed[i] {
+			gone = append(gone, objects[i].Path)
+		}
+	}
+	return removed, cmp.Or(fromStore(err), e.ns.Removed(ctx, at.Mount, gone...))
 }
 
 func (e ufsProvider) xattrs(ctx context.Context, at namespace.Place) (map[string][]byte, error) {
+	if f := e.indexed(ctx, namespace.Absolute(string(at.Mount.Path), at.Path)); exists(f.Info) && linkOf(f.Info) == "" {
+		line, err := e.ns.IndexLine(ctx, at.Mount, &f.Info)
+		return cmp.Or(line, &manifest.Line{}).Attr().Xattrs, err
+	}
 	store, release, err := e.stores.Use(ctx, at.Mount)
 	if err != nil {
 		return nil, err

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"sync"
 
+	"millrace/cachemaster/namespace"
 	"millrace/internal/errs"
 	"millrace/internal/nspath"
 	"millrace/ufs"
@@ -59,6 +60,9 @@ func (c *change) rename(ctx context.Context, from ufs.Info, destination func() (
 		over = cmp.Or(over, "directory") // anything but ufs.Absent
 	}
 	return plan{found: from, act: func() (ufs.Info, error) {
+		if err := c.keepPrivate(ctx, dest); err != nil {
+			return ufs.Info{}, err
+		}
 		info, err := c.store.Rename(ctx, from, ufs.Draft{Path: dest.Path, ID: c.ID}, over)
 		if !errors.Is(err, errs.CrossStore) {
 			c.touched(from, to)
@@ -71,6 +75,14 @@ func (c *change) rename(ctx context.Context, from ufs.Info, destination func() (
 		}
 		return info, err
 	}}, nil
+}
+
+// keepPrivate sees to it that a private object is so under its new name from the start.
+func (c *change) keepPrivate(ctx context.Context, dest namespace.Place) error {
+	if c.shown.Type != ufs.File || linkOf(c.shown) != "" {
+		return nil
+	}
+	return c.e.ns.KeepPrivate(ctx, dest, c.shown.Attr.Known())
 }
 
 func crossStore(to string) error {

@@ -52,7 +52,18 @@ type table interface {
 
 // tables returns all tables. A new one is added here, and its commands to Command.
 func tables() []table {
-	return []table{clusterTable{}, mountTable{}, workerTable{}, jobTable{}, invalidationTable{}, ruleTable{}, accessTable{}, dirTimeTable{}, historyTable{}}
+	return []table{
+		clusterTable{},
+		mountTable{},
+		workerTable{},
+		jobTable{},
+		invalidationTable{},
+		ruleTable{},
+		accessTable{},
+		dirTimeTable{},
+		historyTable{},
+		attributeTable{},
+	}
 }
 
 // change applies one command, the log entry at index. It changes nothing if its answer is an error.

@@ -57,6 +57,8 @@ type Command struct {
 
 	SetDirTimes *SetDirTimes `json:"set_dir_times,omitempty"`
 	BeginEpoch  *BeginEpoch  `json:"begin_epoch,omitempty"`
+
+	LogAttributes *LogAttributes `json:"log_attributes,omitempty"`
 }
 
 // Bootstrap gives the cluster its ID. Only the first one counts.
@@ -82,8 +84,9 @@ type AddUFS struct {
 	ID uint64 `json:"id,omitempty"`
 	// Native makes an empty tree for it.
 	Native *Native `json:"native,omitempty"`
-	// Indexed is as in Mount.
-	Indexed bool `json:"indexed,omitempty"`
+	// These are as in Mount.
+	Indexed    bool `json:"indexed,omitempty"`
+	CopiesGrow bool `json:"copies_grow,omitempty"`
 	// Back makes a tree for write=back.
 	Back *Native `json:"back,omitempty"`
 }
@@ -108,6 +111,8 @@ type SetUFS struct {
 	Uncover bool `json:"uncover,omitempty"`
 	// Indexed sets that of the mount.
 	Indexed bool `json:"indexed,omitempty"`
+	// CopiesGrow replaces that of the mount.
+	CopiesGrow bool `json:"copies_grow,omitempty"`
 }
 
 // RegisterWorker enters a worker in the registry, or updates it.

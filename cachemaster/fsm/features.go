@@ -68,6 +68,8 @@ func features() []feature {
 		{"directory-leases", "lets mounts open cached files without asking the leader"},
 		{"inline-bytes", "commits small files together with their bytes"},
 		{featureWAL, "keeps the newest Raft entries in a write-ahead log"},
+		{"attribute-log", "keeps modes, owners and times in write-through buckets"},
+		{"growing-copies", "raises the number of replicas when hosts join"},
 	}
 }
 

@@ -47,6 +47,7 @@ func addUFS(s *State, w writer, index uint64, c *AddUFS) Result {
 	m := Mount{
 		ID: id, Path: c.Path, URI: c.URI, Options: c.Options,
 		BlockSize: c.BlockSize, Freshness: c.Freshness, TTLMillis: c.TTLMillis, Changed: index, Native: c.Native, Indexed: c.Indexed,
+		CopiesGrow: c.CopiesGrow,
 	}
 	if n := c.Native; n != nil {
 		_ = w.changeTrees(func(t *tree.Tx) error { // which refuses nothing
@@ -126,7 +127,7 @@ func setUFS(s *State, w writer, index uint64, c *SetUFS) Result {
 	}
 	m := s.Mounts[i]
 	m.Options, m.Freshness, m.TTLMillis, m.Changed = c.Options, c.Freshness, c.TTLMillis, index
-	m.Indexed = m.Indexed || c.Indexed
+	m.Indexed, m.CopiesGrow = m.Indexed || c.Indexed, c.CopiesGrow
 	if c.Back != nil {
 		layOver(w, &m, c.Back)
 	} else if err := leaveWriteBack(w, &m, c.Uncover); err != nil {

@@ -35,8 +35,10 @@ type Mount struct {
 	// Back is nil unless a tree lies over the under-store: from when it gets write=back until it has
 	// lost that, and the tree is empty.
 	Back *Native `json:"back,omitempty"`
-	// Indexed says that its bucket had an attribute index when it was bound, or when it lost write=back.
+	// Indexed says that an attribute index was found in its bucket, or that the cluster has begun one under write-through.
 	Indexed bool `json:"indexed,omitempty"`
+	// CopiesGrow says that nobody has set its option copies, which the leader raises when hosts join.
+	CopiesGrow bool `json:"copies_grow,omitempty"`
 }
 
 // Tree returns Native or Back; nil if the mount has no tree.

@@ -71,12 +71,19 @@ type flights[K comparable, V any] struct {
 type flight[V any] struct {
 	done  chan struct{}
 	value V
+	err   error // why it has not begun
 }
 
 // do returns the answer of f, which runs once for all calls with that key
 // that overlap. A caller whose ctx ends leaves; the others get their answer.
 func (g *flights[K, V]) do(ctx context.Context, key K, timeout time.Duration, f func(context.Context) V) (V, error) {
+	return g.start(ctx, key, timeout, f).wait(ctx)
+}
+
+// start is do without the wait.
+func (g *flights[K, V]) start(ctx context.Context, key K, timeout time.Duration, f func(context.Context) V) *flight[V] {
 	g.mu.Lock()
+	defer g.mu.Unlock()
 	fl := g.under[key]
 	if fl == nil {
 		fl = &flight[V]{done: make(chan struct{})}
@@ -89,19 +96,22 @@ func (g *flights[K, V]) do(ctx context.Context, key K, timeout time.Duration, f 
 			close(fl.done)
 		})
 		if err != nil {
-			g.mu.Unlock()
-			var zero V
-			return zero, err
+			fl.err = err
+			close(fl.done)
+			return fl
 		}
 		if g.under == nil {
 			g.under = make(map[K]*flight[V])
 		}
 		g.under[key] = fl
 	}
-	g.mu.Unlock()
+	return fl
+}
+
+func (fl *flight[V]) wait(ctx context.Context) (V, error) {
 	select {
 	case <-fl.done:
-		return fl.value, nil
+		return fl.value, fl.err
 	case <-ctx.Done():
 		var zero V
 		return zero, errs.Wrap(ctx.Err(), "", "")

@@ -2,12 +2,12 @@ package namespace
 
 import (
 	"context"
+	"errors"
 	"iter"
 	"strings"
 	"time"
 
 	"millrace/cachemaster/fsm"
-	"millrace/cachemaster/internal/attrindex"
 	"millrace/cachemaster/internal/manifest"
 	"millrace/cachemaster/tree"
 	"millrace/internal/access"
@@ -45,9 +45,48 @@ type linkWalk struct {
 	mount    fsm.Mount
 	fresh    bool
 	followed int
+	listed   bool // an object has been listed
 }
 
+// stat describes a path by all indexes above it. It searches for them while the under-store is asked.
 func (l *linkWalk) stat(ctx context.Context, p string) (statAnswer, error) {
+	dir, _ := ufs.Split(p)
+	news := l.x.news.Load()
+	if l.mount.Back == nil {
+		l.beginSearch(ctx, dir)
+	}
+	answer, err := l.statKnown(ctx, p)
+	if err != nil || !l.mayBeIndexed(dir, &answer) {
+		return answer, err
+	}
+	if err := l.search(ctx, dir); err != nil || l.x.news.Load() == news {
+		return answer, err
+	}
+	return l.statKnown(ctx, p)
+}
+
+// mayBeIndexed reports whether an index that is not known yet could change the answer about a name in dir.
+func (l *linkWalk) mayBeIndexed(dir string, answer *statAnswer) bool {
+	if answer.err == nil {
+		return !answer.info.Attr.IsKept()
+	}
+	return (errors.Is(answer.err, errs.NotFound) || errors.Is(answer.err, errs.NotDir)) && l.mayBeLink(dir)
+}
+
+// mayBeLink is false for the root, and for a directory of the tree.
+func (l *linkWalk) mayBeLink(dir string) bool {
+	if dir == "" || l.mount.Back == nil {
+		return dir != ""
+	}
+	h, _ := l.n.overlay.Find(l.mount, dir)
+	return h.Info.Type != ufs.Dir
+}
+
+// statKnown is stat by the indexes that are known.
+func (l *linkWalk) statKnown(ctx context.Context, p string) (statAnswer, error) {
+	if !l.x.isUsed(l.mount) {
+		return l.below.stat(ctx, l.index, Place{l.mount, p}, l.fresh)
+	}
 	dir, name := ufs.Split(p)
 	dir, err := l.resolve(ctx, dir)
 	if p = ufs.Join(dir, name); err != nil {
@@ -95,8 +134,16 @@ func (l *linkWalk) describe(ctx context.Context, p string, info *ufs.Info) error
 		return nil
 	}
 	line, err := l.lineOf(ctx, info)
-	if line == nil {
+	if applyLine(info, line); line == nil || line.Link == "" {
 		return err
+	}
+	return l.follow(ctx, info.Path, info)
+}
+
+// applyLine gives info what a line, which may be nil, says.
+func applyLine(info *ufs.Info, line *manifest.Line) {
+	if info.Attr = nil; line == nil {
+		return
 	}
 	a := &attr.Attr{Mode: 0o644, Link: string(line.Link), Indexed: true, KeepsACLs: true}
 	if info.Attr = a; info.Type == ufs.Dir {
@@ -109,27 +156,45 @@ func (l *linkWalk) describe(ctx context.Context, p string, info *ufs.Info) error
 	if line.MTime != nil {
 		info.MTime = time.Unix(0, *line.MTime)
 	}
-	if a.Link == "" {
-		return nil
+	if line.MTime != nil && info.Type == ufs.Dir { // which holds until the directory is changed
+		a.CTime = time.Unix(0, line.ChangedNs)
 	}
-	info.Size, a.Trust = 0, line.IndexTrust()
-	return l.follow(ctx, info.Path, info)
+	if a.Link != "" {
+		info.Size, a.Trust = 0, line.IndexTrust()
+	}
 }
 
-// IndexLine returns what the attribute index has for an object as its store describes it; nil if nothing.
-func (n *Namespace) IndexLine(ctx context.Context, m fsm.Mount, info *ufs.Info) (line *manifest.Line, err error) {
-	if x := n.indexOf(m); x != nil {
-		l := &linkWalk{n: n, x: x, index: n.state().Index, mount: m}
-		if err = n.refreshIndex(ctx, l.index, m, x, false); err == nil {
-			line, err = l.lineOf(ctx, info)
-		}
+// IndexLine returns what the attribute indexes have for an object as its store describes it; nil if nothing.
+func (n *Namespace) IndexLine(ctx context.Context, m fsm.Mount, info *ufs.Info) (*manifest.Line, error) {
+	l := n.walkOf(m)
+	if l.x == nil {
+		return nil, nil //nolint:nilnil // it has none
 	}
-	return line, err
+	if err := l.load(ctx, info.Path); err != nil {
+		return nil, err
+	}
+	return l.lineOf(ctx, info)
+}
+
+func (n *Namespace) walkOf(m fsm.Mount) *linkWalk {
+	return &linkWalk{n: n, x: n.possibleIndex(m), index: n.state().Index, mount: m}
+}
+
+// load reads the indexes that may have a line for a path, unless they are fresh.
+func (l *linkWalk) load(ctx context.Context, p string) error {
+	dir, _ := ufs.Split(p)
+	if err := l.search(ctx, dir); err != nil {
+		return err
+	}
+	return l.n.refreshIndex(ctx, l.index, l.mount, l.x, false)
 }
 
 // lineOf returns nil if the index has none for this version.
 func (l *linkWalk) lineOf(ctx context.Context, info *ufs.Info) (*manifest.Line, error) {
-	line := l.x.Get(info.Key())
+	if !l.x.isUsed(l.mount) {
+		return nil, nil //nolint:nilnil // it has none
+	}
+	line := l.x.Get(lineKey(info))
 	checked, empty := l.x.State()
 	young := !empty && (line == nil || line.Tag != info.Tag) && info.Type == ufs.File && checked.Sub(info.MTime) < indexLag
 	if young || checked.IsZero() {
@@ -138,20 +203,31 @@ func (l *linkWalk) lineOf(ctx context.Context, info *ufs.Info) (*manifest.Line, 
 		} else if checked, _ = l.x.State(); checked.IsZero() && (l.mount.Indexed || l.mount.Options[ufs.OptionIndex] != "") {
 			return nil, &UFSError{Err: errs.Errorf(errs.Unavailable, "the bucket's attribute index could not be read yet")}
 		}
-		line = l.x.Get(info.Key())
+		if dir, _ := ufs.Split(info.Path); young {
+			l.searchSoon(ctx, dir)
+		}
+		line = l.x.Get(lineKey(info))
 	}
 	return l.matching(ctx, line, info)
 }
 
-// matching returns the line of a path if it holds for info. What has replaced a link may be another one, whose
-// writer was lost before it saved the index.
+// lineKey returns the path of the line of a file or directory.
+func lineKey(info *ufs.Info) string { return strings.TrimPrefix(info.Key(), "/") }
+
+// matching returns what holds for info of the line of its path: a private file stays so when it is written again.
+// What has replaced a link may be another one, whose writer was lost before it saved the index.
 func (l *linkWalk) matching(ctx context.Context, line *manifest.Line, info *ufs.Info) (_ *manifest.Line, err error) {
 	if line != nil && line.Tag != info.Tag && line.Link != "" {
 		if line, err = l.x.Import(ctx, *info); Passing(err) {
 			return nil, &UFSError{Err: err}
 		}
 	}
-	if line != nil && line.Tag != info.Tag {
+	switch {
+	case line == nil || line.Tag == info.Tag:
+	case line.Link == "" && attr.IsPrivate(line.Mode):
+		line = new(*line)
+		line.MTime, line.Xattrs = nil, nil
+	default:
 		line = nil
 	}
 	return line, nil
@@ -165,7 +241,9 @@ func (l *linkWalk) follow(ctx context.Context, p string, link *ufs.Info) error {
 	}
 	answer, err := l.stat(ctx, to)
 	if err == nil && answer.err == nil {
-		answer.info.Attr = link.Attr
+		own := *link.Attr
+		own.Followed = answer.info.Attr == nil || answer.info.Attr.Link == "" || answer.info.Attr.Followed
+		answer.info.Attr = &own
 		*link = answer.info
 	} else if Passing(answer.err) {
 		err = &UFSError{Err: answer.err}
@@ -176,18 +254,15 @@ func (l *linkWalk) follow(ctx context.Context, p string, link *ufs.Info) error {
 func (p indexedProvider) list(ctx context.Context, index uint64, at Place, q listQuery) iter.Seq2[File, error] {
 	return func(yield func(File, error) bool) {
 		l := &linkWalk{indexedProvider: p, index: index, mount: at.Mount}
-		dir, err := l.resolve(ctx, at.Path)
+		dir, err := l.resolveListed(ctx, at.Path, &q.opts)
 		if err != nil {
 			yield(File{}, err)
 			return
 		}
-		if rest, within := strings.CutPrefix(q.opts.After, dirKey(at.Path)); within && q.opts.After != "" {
-			q.opts.After = dirKey(dir) + rest
-		}
 		for f, err := range p.below.list(ctx, index, Place{at.Mount, dir}, q) {
 			shown := true
 			if err == nil {
-				shown, err = l.describeListed(ctx, &f, q.opts.Recursive)
+				shown, err = l.describeListed(ctx, dir, &f, &q)
 			}
 			if err == nil && dir != at.Path {
 				rest, _ := nspath.Rel(f.Path, Absolute(string(at.Mount.Path), dir))
@@ -200,21 +275,38 @@ func (p indexedProvider) list(ctx context.Context, index uint64, at Place, q lis
 	}
 }
 
-// describeListed shows a link to a directory as an empty file, which keeps its place in the order, and not
-// at all in a recursive list.
-func (l *linkWalk) describeListed(ctx context.Context, f *File, recursive bool) (shown bool, _ error) {
+// resolveListed is resolve for a directory that is listed with opts, whose After it moves along.
+func (l *linkWalk) resolveListed(ctx context.Context, asked string, opts *ufs.ListOptions) (dir string, err error) {
+	if l.mayBeLink(asked) {
+		err = l.searchAbove(ctx, asked)
+	}
+	if err == nil {
+		dir, err = l.resolve(ctx, asked)
+	}
+	if rest, within := strings.CutPrefix(opts.After, dirKey(asked)); within && opts.After != "" {
+		opts.After = dirKey(dir) + rest
+	}
+	return dir, err
+}
+
+// describeListed shows a link to a directory as a link that is not followed, which keeps its place in the order. A
+// recursive list leaves it out.
+func (l *linkWalk) describeListed(ctx context.Context, dir string, f *File, q *listQuery) (shown bool, _ error) {
 	p, _ := nspath.Rel(f.Path, string(l.mount.Path))
-	if p == attrindex.Name {
-		return false, nil
+	if isIndex, err := l.searchListed(ctx, dir, p, &f.Info, &q.opts); isIndex || err != nil {
+		return false, err
 	}
 	listed := f.Info
 	l.followed = 0
 	if err := l.describe(ctx, p, &f.Info); err != nil || f.Info.Type == listed.Type {
 		return true, err
 	}
-	listed.Attr, listed.Size = f.Info.Attr, 0
-	f.Info = listed
-	return !recursive, nil
+	listed.Attr, listed.Size = new(*f.Info.Attr), 0
+	listed.Attr.Followed = false
+	if f.Info = listed; q.opts.Recursive && q.leftOut != nil {
+		q.leftOut(ufs.LeftOut{Path: f.Path, Err: errs.Errorf(errs.Unsupported, "it is a symbolic link to a directory")})
+	}
+	return !q.opts.Recursive, nil
 }
 
 // MayHaveAttr is false for a name of a bucket that neither a tree nor the attribute index knows. It
@@ -228,10 +320,18 @@ func (n *Namespace) MayHaveAttr(ctx context.Context, at Place) bool {
 			return true
 		}
 	}
-	x := n.indexOf(at.Mount)
-	if x == nil {
+	return n.MayHaveLine(ctx, at)
+}
+
+// MayHaveLine is false for a name that no attribute index has.
+func (n *Namespace) MayHaveLine(ctx context.Context, at Place) bool {
+	l := n.walkOf(at.Mount)
+	if l.x == nil {
 		return false
 	}
-	checked, _ := x.State()
-	return checked.IsZero() || n.refreshIndex(ctx, n.state().Index, at.Mount, x, false) != nil || x.Get(at.Path) != nil || x.Get(at.Path+"/") != nil
+	if l.load(ctx, at.Path) != nil {
+		return true
+	}
+	checked, _ := l.x.State()
+	return l.x.isUsed(at.Mount) && (checked.IsZero() || l.x.Get(at.Path) != nil || l.x.Get(at.Path+"/") != nil)
 }

@@ -7,10 +7,12 @@ import (
 	"sync/atomic"
 	"time"
 
+	lru "github.com/hashicorp/golang-lru/v2"
+
 	"millrace/cachemaster/fsm"
 	"millrace/cachemaster/internal/attrindex"
-	"millrace/cachemaster/internal/manifest"
 	"millrace/internal/errs"
+	"millrace/internal/ufskind"
 	"millrace/ufs"
 )
 
@@ -28,6 +30,10 @@ type mountIndex struct {
 	*attrindex.Index
 
 	seen atomic.Pointer[lookupKey] // the invalidations at its last lookup
+
+	// These are of the search for indexes; see discover.go.
+	searched *lru.Cache[string, search]
+	news     atomic.Uint64 // counts the searches that have found one
 }
 
 // Index returns the attribute index of a mount; nil if it uses none.
@@ -38,22 +44,43 @@ func (n *Namespace) Index(m fsm.Mount) *attrindex.Index {
 	return nil
 }
 
+// indexOf returns nil unless the mount is known to have an index.
 func (n *Namespace) indexOf(m fsm.Mount) *mountIndex {
-	option := m.Options[ufs.OptionIndex]
-	if option == ufs.IndexOff || option == "" && !m.Indexed && (m.Back == nil || IsFileSystem(m)) {
+	if x := n.possibleIndex(m); x != nil && x.isUsed(m) {
+		return x
+	}
+	return nil
+}
+
+func wantsIndex(m fsm.Mount) bool {
+	return m.Options[ufs.OptionIndex] != "" || m.Indexed || m.Back != nil && !IsFileSystem(m)
+}
+
+// isUsed is true for a copy of the mount from before the discovery, too.
+func (x *mountIndex) isUsed(m fsm.Mount) bool { return wantsIndex(m) || x.news.Load() > 0 }
+
+// possibleIndex returns nil if the mount cannot have an index.
+func (n *Namespace) possibleIndex(m fsm.Mount) *mountIndex {
+	if m.Options[ufs.OptionIndex] == ufs.IndexOff || !wantsIndex(m) && !ufskind.Of(m.URI).Bucket {
 		return nil
 	}
 	n.indexMu.Lock()
 	defer n.indexMu.Unlock()
-	if id := m.ID; n.indexes[id] == nil {
-		n.indexes[id] = &mountIndex{Index: attrindex.New(func(ctx context.Context) (ufs.Store, func(), error) {
-			if m, bound := n.state().MountByID(id); bound {
-				return n.stores.Use(ctx, m)
-			}
-			return nil, nil, errs.Errorf(errs.Stale, "the under-store is not bound any more")
-		})}
+	if n.indexes[m.ID] == nil {
+		searched, _ := lru.New[string, search](maxSearched) // the size is positive
+		n.indexes[m.ID] = &mountIndex{Index: attrindex.New(n.opener(m.ID, n.stores.Use)), searched: searched}
 	}
 	return n.indexes[m.ID]
+}
+
+// opener opens a store by the options that a mount has at that time.
+func (n *Namespace) opener(id uint64, use func(context.Context, fsm.Mount) (ufs.Store, func(), error)) attrindex.Opener {
+	return func(ctx context.Context) (ufs.Store, func(), error) {
+		if m, bound := n.state().MountByID(id); bound {
+			return use(ctx, m)
+		}
+		return nil, nil, errs.Errorf(errs.Stale, "the under-store is not bound any more")
+	}
 }
 
 func (n *Namespace) retainIndexes(st *fsm.State) {
@@ -68,6 +95,9 @@ func (n *Namespace) retainIndexes(st *fsm.State) {
 // refreshIndex has an index as fresh as other answers about its mount, or with soon a second old. An index
 // that was read before is used on if the under-store does not answer.
 func (n *Namespace) refreshIndex(ctx context.Context, index uint64, m fsm.Mount, x *mountIndex, soon bool) error {
+	if !x.isUsed(m) {
+		return nil
+	}
 	checked, _ := x.State()
 	key, age := n.lookupKey(index, m, attrindex.Name), time.Since(checked)
 	if seen := x.seen.Load(); seen != nil && *seen == key && (age < indexPause || !soon && (m.Freshness == fsm.FreshNever || age < n.Lifetime(m))) || n.isAway(m) {
@@ -87,12 +117,7 @@ func (n *Namespace) refreshIndex(ctx context.Context, index uint64, m fsm.Mount,
 		case err != nil:
 			return err
 		case !checked.IsZero():
-			for i, p := range changed {
-				changed[i] = Absolute(string(m.Path), p)
-			}
-			if len(changed) > 0 {
-				n.changed(changed)
-			}
+			n.linesChanged(m, changed)
 		}
 		x.seen.Store(&key)
 		return nil
@@ -106,24 +131,12 @@ func (n *Namespace) refreshIndex(ctx context.Context, index uint64, m fsm.Mount,
 	return nil
 }
 
-// Moved has the line of a name follow a rename or a removal that was written through. to is the zero
-// value after a removal.
-func (n *Namespace) Moved(ctx context.Context, from *File, to ufs.Info) {
-	at, _ := n.PlaceOf(from.Path)
-	x, key := n.Index(at.Mount), at.Path
-	if x == nil || !from.Info.Attr.IsIndexed() {
-		return
-	} else if from.Info.Version() == ufs.DirVersion {
-		key += "/"
+// linesChanged tells clients of the paths in a mount whose lines others have changed.
+func (n *Namespace) linesChanged(m fsm.Mount, changed []string) {
+	for i, p := range changed {
+		changed[i] = Absolute(string(m.Path), p)
 	}
-	old := x.Get(key)
-	if x.Remove(key, time.Now().UnixNano()); old == nil || to.Type == 0 {
-		return // a line without its object does no harm until the next save
-	}
-	l := manifest.NewLine(to.Key(), old.Kind(), string(old.Link), old.Attr())
-	l.Tag, l.ChangedNs, l.Origin = to.Tag, time.Now().UnixNano(), old.Origin
-	x.Set(l)
-	if err := x.Save(ctx); err != nil { // the rename is made, and the next save tries again
-		n.stores.log.WarnContext(ctx, "other clusters do not see the link or mode of a renamed file; run `millrace ufs import`", "path", from.Path, "error", err)
+	if len(changed) > 0 {
+		n.changed(changed)
 	}
 }

@@ -43,6 +43,7 @@ type Namespace struct {
 	indexMu    sync.Mutex
 	indexes    map[uint64]*mountIndex
 	indexReads flights[lookupKey, error]
+	attrLog    AttrLog
 
 	omissions *omissions
 	baseline  *baseline
@@ -108,7 +109,7 @@ func New(cfg Config, now func() time.Time, state func() *fsm.State, st *Stores) 
 	}
 	n.state = func() *fsm.State { return n.cache.invalidated.catchUp(state()) }
 	n.providerOf = func(m fsm.Mount) provider {
-		if x := n.indexOf(m); x != nil {
+		if x := n.possibleIndex(m); x != nil {
 			return indexedProvider{n.storedProviderOf(m), n, x}
 		}
 		return n.storedProviderOf(m)
@@ -335,7 +336,7 @@ func (n *Namespace) StatConfirmed(ctx context.Context, p string) (File, error) {
 	if gone, ok := errors.AsType[*MissingError](err); ok && gone.Inferred {
 		ctx, cancel := context.WithTimeout(ctx, confirmTimeout)
 		defer cancel()
-		if found, failure := n.Current(ctx, p); failure == nil && n.indexOf(found.Mount) != nil {
+		if found, failure := n.Current(ctx, p); failure == nil && n.possibleIndex(found.Mount) != nil {
 			return n.Stat(ctx, p, false)
 		} else if failure == nil {
 			return found, nil

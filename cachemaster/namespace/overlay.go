@@ -162,7 +162,7 @@ func (o overlayProvider) follow(ctx context.Context, index uint64, m fsm.Mount, 
 		if own.Inode = &inode; at.Attr != nil && at.Attr.Inode != nil {
 			inode.Content = at.Attr.Inode.Content // which readers hold
 		}
-		at.Attr = &own
+		own.Followed, at.Attr = true, &own
 		return at, nil
 	}
 	return link, nil

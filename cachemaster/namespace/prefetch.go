@@ -21,7 +21,7 @@ func (n *Namespace) Prefetch(ctx context.Context, p string, want int, leftOut fu
 		if ok && CheckPath(p) == nil && m.Back == nil && n.indexOf(m) == nil && len(childMounts(st, p)) == 0 && !n.cache.holds(versionOf(m), dir) {
 			paths = n.childrenInRanges(ctx, m, dir, min(want, n.cfg.MaxListingEntries))
 		}
-		if len(paths) == 0 {
+		if len(paths) == 0 || n.mayHaveIndex(ctx, m, dir) {
 			n.Children(ctx, p, leftOut)(yield)
 			return
 		}
@@ -39,6 +39,12 @@ func (n *Namespace) Prefetch(ctx context.Context, p string, want int, leftOut fu
 			}
 		}
 	}
+}
+
+// mayHaveIndex searches for the attribute indexes in and above dir. Ranges have objects without their lines.
+func (n *Namespace) mayHaveIndex(ctx context.Context, m fsm.Mount, dir string) bool {
+	l := n.walkOf(m)
+	return l.x != nil && (l.search(ctx, dir) != nil || l.x.isUsed(m))
 }
 
 // childrenInRanges returns the paths of the first children of dir, in order; nil if dir is better

@@ -146,6 +146,7 @@ func (n *Namespace) listRange(ctx context.Context, m fsm.Mount, dir, after strin
 		if err != nil {
 			return r, dirs, err
 		}
+		n.Passed(m, dir, after, info.Key())
 		// A directory whose name sorts before the range may be a file too.
 		for p, _ := splitPath(info.Key()); p > after && p != dir && !strings.HasPrefix(r.last, p+"/"); p, _ = splitPath(p) {
 			n.cache.putAhead(versionOf(m), r.origin, ufs.Info{Path: p, Type: ufs.Dir}, expires)

@@ -2,11 +2,14 @@ package namespace
 
 import (
 	"context"
+	"errors"
 	"log/slog"
+	"strings"
 	"sync"
 
 	"millrace/cachemaster/fsm"
 	"millrace/internal/errs"
+	"millrace/internal/ufskind"
 	"millrace/ufs"
 )
 
@@ -29,6 +32,7 @@ type Stores struct {
 
 type openStore struct {
 	store   ufs.Store
+	bucket  ufs.Store // at the root of its bucket, once that was needed
 	version mountVersion
 	users   int
 	gone    bool // its mount was removed or changed, or the master stops
@@ -71,8 +75,33 @@ func (s *Stores) Adopt(st func() *fsm.State, m fsm.Mount, store ufs.Store) {
 func (s *Stores) Use(ctx context.Context, m fsm.Mount) (_ ufs.Store, release func(), err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	o, err := s.opened(ctx, m)
+	if err != nil {
+		return nil, nil, err
+	}
+	o.users++
+	return o.store, sync.OnceFunc(func() { s.release(o) }), nil
+}
+
+// useBucket is Use for the whole bucket in which m is a prefix. Its errors are not those of m.
+func (s *Stores) useBucket(ctx context.Context, m fsm.Mount) (_ ufs.Store, release func(), err error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	o, err := s.opened(ctx, m)
+	if err == nil && o.bucket == nil {
+		_, prefix := ufskind.Split(m.URI)
+		o.bucket, err = s.Open(ctx, strings.TrimSuffix(strings.TrimRight(m.URI, "/"), "/"+prefix), m.Options)
+	}
+	if err != nil {
+		return nil, nil, err
+	}
+	o.users++
+	return o.bucket, sync.OnceFunc(func() { s.release(o) }), nil
+}
+
+func (s *Stores) opened(ctx context.Context, m fsm.Mount) (*openStore, error) {
 	if s.closed {
-		return nil, nil, errs.E(errs.Unavailable, "open under-store", m.URI, errStopping)
+		return nil, errs.E(errs.Unavailable, "open under-store", m.URI, errStopping)
 	}
 	o := s.open[m.ID]
 	if o != nil && o.version < versionOf(m) {
@@ -84,13 +113,12 @@ func (s *Stores) Use(ctx context.Context, m fsm.Mount) (_ ufs.Store, release fun
 		store, err := s.openMount(ctx, m)
 		if err != nil {
 			s.watch.Failed(m.ID, err)
-			return nil, nil, err
+			return nil, err
 		}
 		o = &openStore{store: s.watch.Store(store, m.ID), version: versionOf(m)}
 		s.open[m.ID] = o
 	}
-	o.users++
-	return o.store, sync.OnceFunc(func() { s.release(o) }), nil
+	return o, nil
 }
 
 // ready returns when the store of m can be asked; see ufs.Ready.
@@ -119,7 +147,11 @@ func (s *Stores) closeIdle(o *openStore) {
 	if !o.gone || o.users > 0 {
 		return
 	}
-	if err := o.store.Close(); err != nil {
+	err := o.store.Close()
+	if o.bucket != nil {
+		err = errors.Join(err, o.bucket.Close())
+	}
+	if err != nil {
 		s.log.Warn("under-store was not closed cleanly", "error", err)
 	}
 }

@@ -143,6 +143,12 @@ func (n *Namespace) withAttr(ctx context.Context, index uint64, f File) File {
 		}
 	}
 	if m.Native == nil && (!ufs.Writable(m.Options) || !IsFileSystem(m)) {
+		if m.ID != 0 && n.indexOf(m) != nil {
+			ctx, cancel := context.WithTimeout(ctx, rootTimeout)
+			defer cancel()
+			line, _ := n.IndexLine(ctx, m, &f.Info)
+			applyLine(&f.Info, line)
+		}
 		return f
 	}
 	answer, ok := n.known(m, rel)

@@ -76,6 +76,18 @@ func (u *Uploader) Flush(ctx context.Context, m fsm.Mount, path string, mark uin
 	return true, failed, err
 }
 
+// HasPending reports whether any change at or below a path is pending.
+func (u *Uploader) HasPending(m fsm.Mount, path string) (has bool) {
+	_ = u.Trees.Read(func(t *tree.Tx) error { // damage stops the master
+		for range pendingAt(t, m.ID, path, "") {
+			has = true
+			break
+		}
+		return nil
+	})
+	return has
+}
+
 // awaitKeys returns a flush if it is done within a moment, and else nil.
 func (v *volume) awaitKeys(ctx context.Context, id flushID) (*flush, error) {
 	f, err := v.join(id)

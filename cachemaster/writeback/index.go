@@ -19,12 +19,6 @@ import (
 // The attribute index of a bucket follows the uploads. Its changes are saved in batches, and those that a
 // leader has not saved, the next one finds in the tree.
 
-const (
-	// indexRest is how many times as long as a save took the next one waits, unless a flush needs it.
-	indexRest    = 10
-	indexTimeout = 5 * time.Minute
-)
-
 // indexing is how far the index of a volume is.
 type indexing struct {
 	wake    chan struct{}
@@ -109,7 +103,7 @@ func (v *volume) keepIndex(ctx context.Context) {
 		}
 		began := time.Now()
 		err := v.saveIndex(ctx)
-		rest = max(indexRest*time.Since(began), time.Second)
+		rest = max(attrindex.SaveRest*time.Since(began), time.Second)
 		var failure *string
 		if attrindex.IsLasting(err) {
 			rest = retryRefused
@@ -131,7 +125,7 @@ func (v *volume) saveIndex(ctx context.Context) (err error) {
 		v.indexing.savedNs.Store(0)
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, indexTimeout)
+	ctx, cancel := context.WithTimeout(ctx, attrindex.SaveTimeout)
 	defer cancel()
 	if v.AwaitHistory != nil {
 		err = v.AwaitHistory(ctx)

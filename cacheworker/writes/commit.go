@@ -12,6 +12,7 @@ import (
 	"millrace/block"
 	"millrace/blockio"
 	"millrace/durable"
+	"millrace/internal/attr"
 	"millrace/internal/errs"
 	"millrace/ufs"
 )
@@ -110,6 +111,10 @@ func (d *draft) commit(ctx context.Context, r request, data []byte) (o outcome) 
 		return o
 	}
 	x, err := d.replace(ctx, r, data)
+	var notKept error
+	if err == nil {
+		notKept = d.keepAttr(ctx, r, &x.info, x.over == ufs.Absent)
+	}
 	// Also after a failure: a request may have arrived, or have met a version that is news.
 	told := d.s.notifier.notify(r.GetPath(), r.GetCommit().GetSubscriber())
 	if err != nil {
@@ -120,7 +125,7 @@ func (d *draft) commit(ctx context.Context, r request, data []byte) (o outcome) 
 			d.s.log.WarnContext(ctx, "a file was not written", "path", string(r.GetPath()), "err", err)
 		}
 		d.uncertain = x.uncertain
-		return outcome{err: d.salvage(err, data)}
+		return outcome{err: d.salvage(err, data, true)}
 	}
 	t := r.to.ticket(x.info.Tag, x.info.Size)
 	// An append that an earlier run has stored may have gone behind another base.
@@ -133,6 +138,8 @@ func (d *draft) commit(ctx context.Context, r request, data []byte) (o outcome) 
 	if err := told(ctx); err != nil {
 		d.s.log.WarnContext(ctx, "the leader was not told of a written file", "path", string(r.GetPath()), "err", err)
 		o.err = errs.E(errs.Unavailable, "", "", fmt.Errorf("the under-store has the file, but readers may not see it yet: %w", err))
+	} else if notKept != nil {
+		o.err = fmt.Errorf("the under-store has the file, but its mode and time were not stored: %w", notKept)
 	}
 	return o
 }
@@ -147,10 +154,33 @@ func (d *draft) replace(ctx context.Context, r request, data []byte) (*replaceme
 	}
 	// The last run may have stored it, unless the draft was begun in this one.
 	x.uncertain = r.GetCommit().GetRepeated() && (x.lost != nil || x.c.file == nil || d.adopted)
+	if attr.IsPrivate(r.version().Attr.Mode) { // so that it is never open to others
+		if err := d.keepAttr(ctx, r, &ufs.Info{}, false); err != nil {
+			return x, err
+		}
+	}
 	return x, d.s.withStore(ctx, r.to.Mount.GetId(), func(s store) error {
 		x.s = s
 		return x.run(ctx)
 	})
+}
+
+// keepAttr has the attribute index of a bucket keep the attributes of a version, and adds them to it.
+func (d *draft) keepAttr(ctx context.Context, r request, info *ufs.Info, created bool) error {
+	m, change := r.to.Mount, r.version().Attr
+	hasLines := m.GetIndexed() || m.GetOptions()[ufs.OptionIndex] != ""
+	if change.IsZero() && !hasLines || m.GetWriteBack() || !ufs.IndexesAttr(m.GetUri(), m.GetOptions()) {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, notifyTimeout)
+	defer cancel()
+	reply, err := d.s.host.KeepAttributes(ctx, &api.KeepAttributesRequest{
+		Path: r.GetPath(), Attr: r.GetCommit().GetAttr(), Tag: []byte(info.Tag), Created: created,
+	})
+	if info.Attr = wire.ToAttr(reply.GetAttr()); change.MTime != nil {
+		info.MTime = *change.MTime
+	}
+	return err
 }
 
 func (d *draft) content(r request, data []byte) (*content, error) {

@@ -11,13 +11,13 @@
 //
 // Package sender paces and retries the requests (store.go). When space is short, uploaded parts
 // are freed (space.go). A draft that is not stored in the end goes to the recovery directory
-// if its writer wants that (salvage.go, recovery.go).
+// if its writer wants that (salvage.go, recovery.go), and is tried again from there (retry.go).
 //
 // Invariants:
 //   - A commit is confirmed when the under-store has the file and the leader knows it.
 //   - Every request may be repeated, also after a restart of the worker.
 //   - A commit goes on only while its writer waits for it. One that has failed is taken up
-//     again only by a user's command.
+//     again only from the recovery directory, and replaces no later version unless a user forces it.
 //   - An append is repeated on another version only if no attempt of it may have been made.
 //   - A part counts only if none of its bytes was written after it began to be read.
 //   - An upload is aborted only after its requests have ended, or have had their time to.

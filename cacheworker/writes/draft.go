@@ -143,8 +143,8 @@ func (d *draft) discard(reason error, data []byte) {
 	d.transfer.Cancel(reason)
 	d.end(func() outcome {
 		if d.file != nil && d.file.State().Number > 0 || len(data) > 0 {
-			d.uncertain = d.adopted          // the last run may have stored it
-			_ = d.salvage(d.givenUp(), data) // it is logged
+			d.uncertain = d.adopted                 // the last run may have stored it
+			_ = d.salvage(d.givenUp(), data, false) // it is logged
 		}
 		return outcome{err: durable.ErrLost}
 	})

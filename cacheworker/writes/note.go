@@ -29,6 +29,8 @@ type note struct {
 	Since     time.Time `json:"since,omitzero"`
 	Reason    string    `json:"reason,omitempty"`
 	Uncertain bool      `json:"uncertain,omitempty"` // the under-store may have had it
+	// Retry is when the worker next tries to store it; zero if never. Until it gives up, the draft does not expire.
+	Retry time.Time `json:"retry,omitzero"`
 }
 
 func noteOf(r request, u ufs.Upload) note {

@@ -27,27 +27,9 @@ type Leader interface {
 	// AwaitHolders returns when others have dropped what they had cached of a written file.
 	// It repeats the call until a leader has answered.
 	AwaitHolders(context.Context, *api.AwaitHoldersRequest) error
+	// KeepAttributes enters the attributes of a file in its bucket's attribute index. It repeats the call too.
+	KeepAttributes(context.Context, *api.KeepAttributesRequest) (*api.KeepAttributesReply, error)
 }
-
-func leaderOf(h Host) Leader {
-	if l, ok := h.(Leader); ok {
-		return l
-	}
-	return plainHost{h}
-}
-
-// plainHost is a Host as a Leader that knows of no holders.
-type plainHost struct{ Host }
-
-func (h plainHost) Announce(ctx context.Context, r *api.CommittedRequest) (*api.CommittedReply, error) {
-	paths := make([]string, len(r.GetPaths()))
-	for i, p := range r.GetPaths() {
-		paths[i] = string(p)
-	}
-	return &api.CommittedReply{}, h.Committed(ctx, paths)
-}
-
-func (plainHost) AwaitHolders(context.Context, *api.AwaitHoldersRequest) error { return nil }
 
 // notifier is the commit notifier: it tells the leader which files were written. Paths
 // that arrive during one call go with the next, and a call is repeated until it succeeds.

@@ -10,7 +10,11 @@ import (
 )
 
 // holdingLeader finds the files of the subscriber "shares" held, until it has an answer.
-type holdingLeader struct{ answer chan error }
+type holdingLeader struct {
+	Leader
+
+	answer chan error
+}
 
 func (holdingLeader) Announce(_ context.Context, r *api.CommittedRequest) (*api.CommittedReply, error) {
 	reply := &api.CommittedReply{}
@@ -27,7 +31,7 @@ func (l holdingLeader) AwaitHolders(context.Context, *api.AwaitHoldersRequest) e
 func TestOnlyHeldFilesWait(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		leader, done := holdingLeader{make(chan error)}, make(chan error, 1)
+		leader, done := holdingLeader{answer: make(chan error)}, make(chan error, 1)
 		n := newNotifier(leader)
 		held, beside := n.notify([]byte("/held"), "shares"), n.notify([]byte("/beside"), "alone")
 		go n.run(t.Context())

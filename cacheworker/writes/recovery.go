@@ -20,7 +20,7 @@ import (
 )
 
 const (
-	// recoveryLife is how long a file is kept that could not be stored.
+	// recoveryLife is how long a file is kept that could not be stored, unless it is tried again.
 	recoveryLife = 24 * time.Hour
 	// maxKept bounds those files, each of which holds two descriptors.
 	maxKept = 4096
@@ -32,13 +32,17 @@ type kept struct {
 	file *durable.Draft
 	note note
 	r    *api.DraftRequest // the last one of its writer
-	// taken is set while a commit has the file. It is guarded by recovery.mu.
-	taken bool
+	// These are guarded by recovery.mu.
+	taken      bool // a commit has the file
+	superseded bool // a later one for its path is to be stored in its place
 }
 
 func newKept(file *durable.Draft, n note) *kept {
 	return &kept{id: file.State().ID, file: file, note: n, r: n.request()}
 }
+
+// expires is false while the worker tries to store the file. recovery.mu is held.
+func (k *kept) expires() bool { return k.note.Retry.IsZero() || k.superseded }
 
 // appends reports whether the writer has only appended to the file.
 func (k *kept) appends() bool {
@@ -101,6 +105,12 @@ func (v *recovery) all() []*kept {
 	return slices.SortedFunc(maps.Values(v.files), func(a, b *kept) int { return cmp.Compare(a.id, b.id) })
 }
 
+func (v *recovery) expires(k *kept) bool {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	return k.expires()
+}
+
 // usage returns the number of files, and the space that they take.
 func (v *recovery) usage() (files, space int64) {
 	v.mu.Lock()
@@ -125,7 +135,7 @@ func (v *recovery) loseOldest(before time.Time, why string) bool {
 	var oldest *kept
 	v.mu.Lock()
 	for _, k := range v.files {
-		if !k.taken && !k.note.Since.After(before) {
+		if !k.taken && k.expires() && !k.note.Since.After(before) {
 			oldest, before = k, k.note.Since
 		}
 	}
@@ -164,6 +174,9 @@ func (v *recovery) close() {
 	for _, k := range v.all() {
 		if k.taken { // by a draft, which closes it
 			continue
+		}
+		if !v.expires(k) {
+			v.log.Warn("a file is not stored yet; the next start of this worker tries again", "path", string(k.r.GetPath()), "id", k.id)
 		}
 		if err := k.file.Close(); err != nil {
 			v.log.Warn("closing a file of the recovery directory", "id", k.id, "err", err)
@@ -214,10 +227,14 @@ func (s *Service) ListRecovery(in *api.DraftRequest, mayWrite func(path string) 
 		if space -= int64(len(k.r.GetPath()) + len(k.note.Reason) + len(dir) + fixed); space < 0 {
 			break
 		}
-		reply.Recovery = append(reply.Recovery, &api.RecoveryFile{
+		f := &api.RecoveryFile{
 			Id: k.id, Path: k.r.GetPath(), Size: k.extent().Length, Append: k.appends(), Dir: []byte(dir),
-			SinceMs: k.note.Since.UnixMilli(), UntilMs: k.note.Since.Add(recoveryLife).UnixMilli(), Reason: []byte(k.note.Reason),
-		})
+			SinceMs: k.note.Since.UnixMilli(), Reason: []byte(k.note.Reason),
+		}
+		if s.recovery.expires(k) {
+			f.UntilMs = k.note.Since.Add(recoveryLife).UnixMilli()
+		}
+		reply.Recovery = append(reply.Recovery, f)
 	}
 	return reply
 }

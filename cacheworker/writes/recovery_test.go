@@ -6,6 +6,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -173,7 +174,7 @@ func TestOnlyWhatIsWantedIsKept(t *testing.T) {
 func TestKeptFilesExpireAndAreEvicted(t *testing.T) {
 	withRig(t, func(t *testing.T, r *rig) {
 		t.Helper()
-		r.fault = func(func()) error { return errs.Permission }
+		r.fault = func(func()) error { return errs.Invalid }
 		for _, id := range []string{"y", "x", "z"} {
 			r.says(r.change(id, strings.Repeat(id, 300<<10), false)(), "kept for a day")
 			time.Sleep(time.Hour)
@@ -187,6 +188,31 @@ func TestKeptFilesExpireAndAreEvicted(t *testing.T) {
 		if lost := r.s.recovery.lost.Load(); lost != 3 {
 			t.Errorf("%d files are counted as lost", lost)
 		}
+	})
+}
+
+func TestRefusedFilesAreStoredLater(t *testing.T) {
+	withRig(t, func(t *testing.T, r *rig) {
+		t.Helper()
+		var refusing atomic.Bool
+		refusing.Store(true)
+		r.plant("old ")
+		r.fault = func(func()) error {
+			if refusing.Load() {
+				return errs.Permission
+			}
+			return nil
+		}
+		r.retries.Store(true)
+		r.says(r.change("x", "first ", true)(), "until the under-store takes it")
+		time.Sleep(time.Minute)
+		r.says(r.change("y", "second ", true)(), "until the under-store takes it")
+		time.Sleep(recoveryLife + time.Hour)
+		synctest.Wait()
+		r.keeps("xy")
+		refusing.Store(false)
+		time.Sleep(2 * refusalPause)
+		r.endsWith("old first second ")
 	})
 }
 
@@ -234,7 +260,7 @@ func TestFilesAreKeptWithoutRoom(t *testing.T) {
 		r.fault = func(func()) error { return errs.Permission }
 		commit := r.change("x", strings.Repeat("x", 1000<<10), false)
 		r.disk.Set(vfs.Rule{Ops: []string{"write"}, Err: "ENOSPC"})
-		r.says(commit(), "kept for a day")
+		r.says(commit(), "kept until the under-store takes it")
 		r.says(r.restore("x", false), "permission")
 		r.disk.Set()
 

@@ -18,8 +18,8 @@ import (
 // How a draft gets into the recovery directory, and out of it.
 
 // salvage keeps a draft that has ended with failure, if its writer wants that, and returns
-// what the writer is told. data is the file if it is in memory alone.
-func (d *draft) salvage(failure error, data []byte) error {
+// what the writer is told. data is the file if it is in memory alone. committed says that a commit has failed.
+func (d *draft) salvage(failure error, data []byte, committed bool) error {
 	n := d.lastNote()
 	r := n.request()
 	unwanted := !r.GetRecover() || errors.Is(failure, errDiscarded) || errors.Is(failure, sender.ErrStopping) ||
@@ -30,6 +30,9 @@ func (d *draft) salvage(failure error, data []byte) error {
 	d.parts.stop()
 	if u := d.parts.upload; u.ID != "" {
 		n.Upload, n.EqualParts = u.ID, u.EqualParts
+	}
+	if d.isRetried(n, committed) {
+		n = n.afterFailure(failure)
 	}
 	n.Since, n.Uncertain = cmp.Or(n.Since, time.Now()), n.Uncertain || d.uncertain
 	text := failure.Error()
@@ -43,7 +46,7 @@ func (d *draft) salvage(failure error, data []byte) error {
 		d.s.log.Error("a file was not stored, and cannot be kept for recovery", "path", string(r.GetPath()), "reason", failure, "err", err)
 		return failure
 	}
-	d.s.log.Warn("a file was not stored, and is kept in the recovery directory for a day", "path", string(r.GetPath()), "reason", failure,
+	d.s.log.Warn("a file was not stored, and is in the recovery directory", "path", string(r.GetPath()), "reason", failure, "kept", n.keptFor(),
 		"dir", d.s.disk.RecoveryDir(), "command", "millrace recovery store "+d.name)
 	switch {
 	case again && errors.Is(failure, ufs.ErrOvertaken):
@@ -51,7 +54,7 @@ func (d *draft) salvage(failure error, data []byte) error {
 	case again:
 		return failure
 	}
-	return fmt.Errorf("%w; what was written is kept for a day: millrace recovery store %s", failure, d.name)
+	return fmt.Errorf("%w; what was written is kept %s: millrace recovery store %s", failure, n.keptFor(), d.name)
 }
 
 // lastNote returns what is known of the draft's writer.

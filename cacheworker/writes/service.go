@@ -53,12 +53,14 @@ var (
 
 // Host is what writes need of their worker. Commits wait for other mounts only if it is a Leader too.
 type Host interface {
+	Leader
+
 	// Store opens the under-store of a mount, until release is called.
 	Store(ctx context.Context, mount uint64) (s ufs.Store, release func(), err error)
+	// Target returns where the file at a path is written, if that is in a writable mount of this ID.
+	Target(mount uint64, path string) (Target, error)
 	// Reader reads a version through the cache, or from the cache alone.
 	Reader(ctx context.Context, t *block.Ticket, cachedOnly bool) io.ReaderAt
-	// Committed tells the leader that files were written. A Leader gets Announce instead.
-	Committed(ctx context.Context, paths []string) error
 	// Adopt makes a local file, whose pages have crcs, the cached bytes of a version.
 	Adopt(ctx context.Context, t *block.Ticket, name string, crcs []uint32) error
 	// Fill caches the pages of a version that can be read from content.
@@ -151,7 +153,7 @@ type Service struct {
 // made no progress for stall.
 func New(disk durable.Config, stall time.Duration, host Host, log *slog.Logger, reg prometheus.Registerer) (*Service, error) {
 	s := &Service{
-		host: host, sender: senderOf(host, stall), log: log, notifier: newNotifier(leaderOf(host)), running: gopool.New(idleGoroutines),
+		host: host, sender: senderOf(host, stall), log: log, notifier: newNotifier(host), running: gopool.New(idleGoroutines),
 		buffers: sync.Pool{New: func() any { return new([blockio.MaxWriteData]byte) }},
 		drafts:  make(map[string]*draft), limits: newLimits(), spareSpace: disk.Capacity / 2,
 		recovery: recovery{log: log, files: make(map[string]*kept)},
@@ -179,6 +181,7 @@ func New(disk durable.Config, stall time.Duration, host Host, log *slog.Logger, 
 func (s *Service) Run(ctx context.Context) {
 	s.running.Do(func() { s.notifier.run(ctx) })
 	s.running.Do(func() { s.tendRecovery(ctx) })
+	s.running.Do(func() { s.retryKept(ctx) })
 	s.running.Do(func() {
 		for _, d := range s.left {
 			if ctx.Err() == nil {

@@ -51,6 +51,7 @@ type rig struct {
 	parts    ufs.Uploader
 	attempts int
 	noLeader atomic.Bool
+	retries  atomic.Bool // the service may store kept files by itself
 	told     atomic.Int32
 }
 
@@ -125,12 +126,25 @@ func (r *rig) Reader(ctx context.Context, t *block.Ticket, _ bool) io.ReaderAt {
 	})
 }
 
-func (r *rig) Committed(_ context.Context, paths []string) error {
+func (r *rig) Announce(_ context.Context, in *api.CommittedRequest) (*api.CommittedReply, error) {
 	if r.noLeader.Load() {
-		return errs.NotLeader
+		return nil, errs.NotLeader
 	}
-	r.told.Add(int32(len(paths)))
-	return nil
+	r.told.Add(int32(len(in.GetPaths())))
+	return &api.CommittedReply{}, nil
+}
+
+func (*rig) AwaitHolders(context.Context, *api.AwaitHoldersRequest) error { return nil }
+
+func (*rig) KeepAttributes(context.Context, *api.KeepAttributesRequest) (*api.KeepAttributesReply, error) {
+	return &api.KeepAttributesReply{}, nil
+}
+
+func (r *rig) Target(mount uint64, path string) (Target, error) {
+	if !r.retries.Load() {
+		return Target{}, errs.ReadOnly
+	}
+	return Target{&api.UFSMount{Id: mount, BlockSize: block.DefaultBlockSize}, path[1:]}, nil
 }
 
 func (*rig) LoadLater(*block.Ticket) {}

@@ -21,6 +21,7 @@
 //
 //   - A destination file appears only when it is complete. A tree is not transferred
 //     atomically, but an interrupted transfer can be repeated.
+//   - Each file is one version of its source. A name that cannot be copied is a failure.
 //   - Move removes a source only after its copy is stored, and only the version that
 //     it copied.
 //   - Move and Remove act on symbolic links themselves, and never follow them.

@@ -7,10 +7,8 @@ import (
 	"os"
 	"path"
 	"path/filepath"
-	"strings"
 	"sync"
 
-	"golang.org/x/sync/errgroup"
 	"golang.org/x/sys/unix"
 
 	"millrace/client"
@@ -38,10 +36,16 @@ type getter struct {
 	// writing is held shared while a file is copied, and exclusively while a write error
 	// is examined.
 	writing sync.RWMutex
+
+	mu sync.Mutex
+	// unfinished are the directories that get their attributes when all files are there, the innermost first.
+	unfinished []func()
 }
 
 // Get copies the file or directory src to the local path dst, or into dst if that is an
-// existing directory. Files keep their modification times, and are on disk when Get returns.
+// existing directory. Files and directories keep their permissions, modification times and extended
+// attributes, and are on disk when Get returns. Below a directory, symbolic links stay links; only a relative one to
+// a file outside of src is copied as that file.
 //
 // OnProgress is first called when src has been found and dst can be written.
 func Get(ctx context.Context, c *client.Client, src, dst string, o GetOptions) (Stats, error) {
@@ -56,9 +60,11 @@ func Get(ctx context.Context, c *client.Client, src, dst string, o GetOptions) (
 	if fi, err := os.Stat(dst); err == nil && fi.IsDir() && src != "/" {
 		dst = filepath.Join(dst, path.Base(src))
 	}
-	into := dst
+	into, like := dst, followed(ctx, c, e)
 	if e.Dir {
-		err = os.MkdirAll(dst, 0o777) //nolint:gosec // the user's umask decides
+		if err = os.MkdirAll(filepath.Dir(filepath.Clean(dst)), 0o777); err == nil { //nolint:gosec // the user's umask decides
+			err = os.MkdirAll(dst, firstMode(like))
+		}
 	} else {
 		into = filepath.Dir(dst)
 		err = replaceable(dst)
@@ -70,16 +76,23 @@ func Get(ctx context.Context, c *client.Client, src, dst string, o GetOptions) (
 	if err != nil {
 		return Stats{}, errs.Wrap(err, "get", dst)
 	}
-	return execute(ctx, c, o.Options, "get", src, func(ctx context.Context, r *run) error {
+	return execute(ctx, c, o.Options, opGet, src, func(ctx context.Context, r *run) error {
 		g := &getter{run: r, to: to, ignoreTimes: o.IgnoreTimes}
 		g.progress()
+		if src == "/" { // dst may be the user's own directory
+			like = &client.Entry{Dir: true}
+		}
 		if e.Dir {
 			g.dirs.Add(1)
-			g.tree(ctx, src, dst)
+			_ = g.tree(ctx, src, like, dst, ".") // it has reported its failures
 		} else {
 			g.file(ctx, e, dst)
 		}
-		return to.Close()
+		err := to.Close()
+		for _, finish := range g.unfinished {
+			finish()
+		}
+		return err
 	})
 }
 
@@ -94,41 +107,74 @@ func replaceable(dst string) error {
 		WithHint("write to devices and pipes with `millrace cat`")
 }
 
-// tree copies all files below src, several at once.
-func (g *getter) tree(ctx context.Context, src, dst string) {
-	var group errgroup.Group
-	group.SetLimit(g.opts.Parallel)
-	for e, err := range g.client.List(ctx, src, client.ListOptions{Recursive: true, WithTickets: true, LeftOut: g.leftOut}) {
-		if ctx.Err() != nil {
-			break
-		}
-		if err != nil {
-			g.fail(err)
-			break
-		}
-		rel := strings.TrimPrefix(strings.TrimPrefix(e.Path, src), "/")
-		if !filepath.IsLocal(rel) {
-			g.fail(errs.E(errs.Invalid, "get", e.Path, errors.New("its name leads out of the destination")))
-			continue
-		}
-		group.Go(func() error {
-			g.ifChanged(ctx, e, filepath.Join(dst, rel))
-			return nil
-		})
+// tree copies what is in the directory src into dst, which exists and gets the attributes of like. rel is its path
+// within the transfer.
+func (g *getter) tree(ctx context.Context, src string, like *client.Entry, dst, rel string) error {
+	if like.Attr != nil {
+		unlock(like, dst)
+		defer func() {
+			g.mu.Lock()
+			defer g.mu.Unlock()
+			g.unfinished = append(g.unfinished, func() { g.ok(ctx, g.finishDir(ctx, like, dst)) })
+		}()
 	}
-	_ = group.Wait() // the goroutines report their own failures
+	return g.eachChild(ctx, src, func(e *client.Entry) error {
+		name := path.Base(e.Path)
+		if !filepath.IsLocal(name) || name == "." {
+			return errs.E(errs.Invalid, opGet, e.Path, errors.New("its name leads out of the destination"))
+		}
+		dst, rel := filepath.Join(dst, name), path.Join(rel, name)
+		switch {
+		case isTree(e):
+			if err := g.to.Mkdir(dst, firstMode(e)); err != nil {
+				g.failFile(ctx, e, err)
+				return nil
+			}
+			return g.tree(ctx, e.Path, e, dst, rel)
+		case e.IsLink() && (e.Dir || !e.Attr.Followed || !leavesTree(rel, e.Attr.Link)):
+			g.link(ctx, e, dst)
+		default:
+			g.ifChanged(ctx, e, dst)
+		}
+		return nil
+	})
+}
+
+func (g *getter) finishDir(ctx context.Context, e *client.Entry, dst string) error {
+	err := setLocalAttr(ctx, g.client, e, dst)
+	if err == nil && !e.MTime.IsZero() {
+		err = os.Chtimes(dst, e.MTime, e.MTime)
+	}
+	return errs.WrapOnce(err, opGet, e.Path)
+}
+
+func (g *getter) link(ctx context.Context, e *client.Entry, dst string) {
+	switch wasThere, err := g.to.Symlink(e.Attr.Link, dst); {
+	case err != nil:
+		g.failFile(ctx, e, err)
+	case wasThere:
+		g.skipped.Add(1)
+	default:
+		g.totalFiles.Add(1)
+		g.files.Add(1)
+	}
 }
 
 // ifChanged copies a file unless the destination is up to date.
 func (g *getter) ifChanged(ctx context.Context, e *client.Entry, dst string) {
-	switch upToDate, err := g.to.UpToDate(dst, e.Size, e.MTime); {
-	case err != nil:
-		g.failFile(ctx, e, err)
-	case upToDate && !g.ignoreTimes:
-		g.skipped.Add(1)
-	default:
+	upToDate, err := g.to.UpToDate(dst, e.Size, e.MTime)
+	if err == nil && (!upToDate || g.ignoreTimes) {
 		g.file(ctx, e, dst)
+		return
 	}
+	if err == nil {
+		err = setLocalAttr(ctx, g.client, followed(ctx, g.client, e), dst)
+	}
+	if err != nil {
+		g.failFile(ctx, e, err)
+		return
+	}
+	g.skipped.Add(1)
 }
 
 // file copies a file, and reports its failure.
@@ -174,7 +220,8 @@ func (g *getter) version(ctx context.Context, e *client.Entry, dst string) error
 	if err != nil {
 		return err
 	}
-	to, err := g.to.Create(dst)
+	like := followed(ctx, g.client, e)
+	to, err := g.to.Create(dst, firstMode(like))
 	if err != nil {
 		return errors.Join(err, f.Close())
 	}
@@ -184,7 +231,10 @@ func (g *getter) version(ctx context.Context, e *client.Entry, dst string) error
 		g.bytes.Add(n)
 		g.progress()
 	}}, f, 0, f.Size())
-	if err = errors.Join(err, f.Close()); err != nil {
+	if err = errors.Join(err, f.Close()); err == nil {
+		err = setLocalAttr(ctx, g.client, like, to.Name())
+	}
+	if err != nil {
 		g.bytes.Add(-copied)
 		to.Discard()
 		return err

@@ -5,12 +5,16 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"path"
+	"slices"
 	"strings"
 
 	"millrace/client"
 	"millrace/internal/errs"
 	"millrace/internal/nspath"
+	"millrace/internal/objmeta"
+	"millrace/internal/ufskind"
 )
 
 // MoveOptions are the options of Move.
@@ -145,7 +149,8 @@ func (m *mover) copyLink(ctx context.Context, e *client.Entry, to string) error 
 			return errs.Wrap(err, "move", e.Path)
 		}
 	}
-	_, err := m.client.Symlink(ctx, to, e.Attr.Link, client.AttrChange{Origin: e.Attr.Origin})
+	known := e.Attr.Known()
+	_, err := m.client.Symlink(ctx, to, e.Attr.Link, client.AttrChange{UID: known.UID, GID: known.GID, Origin: e.Attr.Origin})
 	return err
 }
 
@@ -158,17 +163,15 @@ func (m *mover) copyFile(ctx context.Context, e *client.Entry, to string, exclus
 		return err
 	}
 	defer func() { _ = f.Close() }()
-	// A rename replaces a link, where a write would replace what it leads to.
-	if there, err := m.client.Stat(ctx, to, client.StatOptions{}); err == nil && there.IsLink() && !exclusive {
-		if err := m.client.Remove(ctx, to, client.RemoveOptions{}); err != nil {
-			return err
-		}
+	a, err := storedAttr(ctx, m.client, e)
+	if err != nil {
+		return err
 	}
 	o := client.WriteOptions{Exclusive: exclusive}
-	if e.Attr != nil {
-		o.Attr.Mode, o.Attr.ACL = new(e.Attr.Mode&0o777), e.Attr.Known().ACL
+	if o.Headers, err = m.headersFor(ctx, f, to); err != nil {
+		return err
 	}
-	w, err := m.client.OpenWriter(ctx, to, o)
+	w, err := m.create(ctx, to, o, true) // a rename replaces a link too
 	if err != nil {
 		return err
 	}
@@ -177,9 +180,28 @@ func (m *mover) copyFile(ctx context.Context, e *client.Entry, to string, exclus
 		return errs.WrapOnce(err, "move", e.Path)
 	}
 	if dir, err := m.client.Stat(ctx, path.Dir(to), client.StatOptions{}); err == nil && dir.Attr.IsKept() && !e.MTime.IsZero() {
-		if err := w.SetAttr(client.AttrChange{MTime: &e.MTime}); err != nil {
-			return err
+		a.MTime = &e.MTime
+	}
+	return closeWith(w, a)
+}
+
+// headersFor returns the content type, metadata and similar headers of a file that is moved. It refuses a destination
+// that would lose those which cannot be derived from the file.
+func (m *mover) headersFor(ctx context.Context, f *client.File, to string) (map[string]string, error) {
+	if ufskind.Of(mountOf(m.mounts, f.Entry().Path).URI).FileSystem && f.Entry().Inode() == nil {
+		return nil, nil //nolint:nilnil // it has none
+	}
+	all, err := f.Metadata(ctx, client.MetadataOptions{})
+	maps.DeleteFunc(all, func(name, _ string) bool { return !objmeta.IsPortable(name) })
+	if kind := ufskind.Of(mountOf(m.mounts, to).URI); kind.Bucket || kind.Unique {
+		return all, err
+	}
+	for name := range all {
+		key, isMeta := strings.CutPrefix(name, "x-amz-meta-")
+		if isAttr := slices.Contains([]string{"mode", "uid", "gid", "mtime", "xattr"}, key); isMeta && !isAttr || name == "content-encoding" {
+			return nil, errs.E(errs.Unsupported, "move", f.Entry().Path, fmt.Errorf("the destination cannot keep its header %s", name)).
+				WithHint("to give that up, use `millrace copy` and then `millrace rm`")
 		}
 	}
-	return w.Close()
+	return nil, err
 }

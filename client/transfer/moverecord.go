@@ -35,7 +35,7 @@ func (m *mover) claim(ctx context.Context, dir *client.Entry, to string, exclusi
 	record := path.Join(dir.Path, moveRecord)
 	var err error
 	for range maxClaims {
-		if err = m.makeLike(ctx, dir, to, exclusive); err != nil {
+		if _, err = m.makeLike(ctx, dir, to, exclusive); err != nil {
 			break
 		}
 		// Another move may have removed the empty directory, while the rest have yielded to this one.

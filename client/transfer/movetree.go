@@ -43,10 +43,14 @@ func (m *mover) directory(ctx context.Context, e *client.Entry, dst, to string) 
 	if m.onFileByFile != nil {
 		m.onFileByFile(e.Path, to, begun != "")
 	}
-	if err := m.contents(ctx, e, to, record); err != nil {
+	a, err := m.contents(ctx, e, to, record)
+	if err == nil {
+		err = m.finish(ctx, e.Path, to)
+	}
+	if err != nil {
 		return err
 	}
-	return m.finish(ctx, e.Path, to)
+	return m.finishDir(ctx, to, a)
 }
 
 // begin refuses what a rename would refuse, and records the move.
@@ -81,24 +85,22 @@ func (m *mover) finish(ctx context.Context, from, to string) error {
 	return nil
 }
 
-// makeLike makes a directory with the permissions of another.
-func (m *mover) makeLike(ctx context.Context, dir *client.Entry, to string, exclusive bool) error {
-	o := client.MkdirOptions{Parents: !exclusive}
-	if dir.Attr != nil {
-		o.Attr.Mode = new(dir.Attr.Mode | 0o700) // the owner must be able to fill it
-		known := dir.Attr.Known()
-		o.Attr.ACL, o.Attr.DefaultACL = known.ACL, known.DefaultACL
+// makeLike makes a directory like another, and returns the attributes that it gets when it is full.
+func (m *mover) makeLike(ctx context.Context, dir *client.Entry, to string, exclusive bool) (client.AttrChange, error) {
+	a, err := storedAttr(ctx, m.client, dir)
+	if err == nil {
+		_, err = m.client.Mkdir(ctx, to, client.MkdirOptions{Parents: !exclusive, Attr: whileFilled(a)})
 	}
-	_, err := m.client.Mkdir(ctx, to, o)
-	return err
+	return a, err
 }
 
-// contents moves all that is in a directory, except for the record.
-func (m *mover) contents(ctx context.Context, dir *client.Entry, to, record string) error {
-	if err := m.makeLike(ctx, dir, to, false); err != nil {
-		return err
+// contents moves all that is in a directory, except for the record. It returns what makeLike does.
+func (m *mover) contents(ctx context.Context, dir *client.Entry, to, record string) (client.AttrChange, error) {
+	a, err := m.makeLike(ctx, dir, to, false)
+	if err != nil {
+		return a, err
 	}
-	return m.eachChild(ctx, dir.Path, func(e *client.Entry) error {
+	return a, m.eachChild(ctx, dir.Path, func(e *client.Entry) error {
 		name := path.Join(to, path.Base(e.Path))
 		switch {
 		case e.Path == record:
@@ -106,7 +108,11 @@ func (m *mover) contents(ctx context.Context, dir *client.Entry, to, record stri
 		case !isTree(e):
 			return m.file(ctx, e, name, client.RenameOptions{})
 		}
-		if err := m.contents(ctx, e, name, record); err != nil {
+		a, err := m.contents(ctx, e, name, record)
+		if err == nil {
+			err = m.finishDir(ctx, name, a)
+		}
+		if err != nil {
 			return err
 		}
 		return m.removeDir(ctx, e.Path)

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"path"
+	"path/filepath"
 	"strings"
 
 	"millrace/client"
@@ -20,6 +21,11 @@ const pageSize = 10_000
 // isTree reports whether e is a directory, and not a link to one.
 func isTree(e *client.Entry) bool { return e.Dir && !e.IsLink() }
 
+// leavesTree reports whether a relative link at rel, a path within a tree, leads out of it. Its copy would be broken.
+func leavesTree(rel, target string) bool {
+	return !path.IsAbs(target) && !filepath.IsLocal(path.Join(path.Dir(rel), target))
+}
+
 // eachChild runs do as a task for each entry of a directory.
 func (r *run) eachChild(ctx context.Context, dir string, do func(*client.Entry) error) error {
 	return r.eachPage(ctx, dir, func(page []*client.Entry) []*client.Entry { return page }, do)
@@ -28,11 +34,11 @@ func (r *run) eachChild(ctx context.Context, dir string, do func(*client.Entry) 
 // eachPage is eachChild, but passes each page of the listing through filter first.
 func (r *run) eachPage(ctx context.Context, dir string, filter func([]*client.Entry) []*client.Entry, do func(*client.Entry) error) error {
 	return r.runAll(ctx, func(yield func(task) bool) {
-		o := client.ListOptions{Limit: pageSize, LeftOut: r.leftOut}
+		o := client.ListOptions{Limit: pageSize, LeftOut: r.leftOut, WithTickets: r.op == opGet}
 		for {
 			var page []*client.Entry
 			for e, err := range r.client.List(ctx, dir, o) {
-				if errors.Is(err, errs.NotFound) { // in S3 it may go with its last file
+				if errors.Is(err, errs.NotFound) && r.op != opGet { // in S3 it may go with its last file
 					return
 				}
 				if err != nil {

@@ -10,8 +10,6 @@ import (
 	"path/filepath"
 	"strings"
 
-	"golang.org/x/sys/unix"
-
 	"millrace/client"
 	"millrace/internal/attr"
 	"millrace/internal/errs"
@@ -27,6 +25,8 @@ type PutOptions struct {
 	Recursive bool
 	// NoClobber skips files that already exist at the destination.
 	NoClobber bool
+	// Dereference copies a symbolic link to a file as that file.
+	Dereference bool
 	// Mounted returns the path in the namespace of a local path that is in a FUSE mount.
 	// Put uses it to refuse copying a directory into itself. It may be nil.
 	Mounted func(local string) (path string, ok bool)
@@ -34,14 +34,15 @@ type PutOptions struct {
 
 // Put copies local files and directories to dst, or into dst if that is a directory or ends
 // with a slash, as it must with several sources. The source "DIR/." stands for the contents
-// of DIR. Missing directories are created, and files keep their permission bits. Below a
-// directory, a symbolic link to a file is copied as that file, and other links are left out.
+// of DIR. Missing directories are created, and files keep their permissions and extended attributes; outside
+// of write-through buckets also their modification times. Below a directory, symbolic links stay links. One to a file is
+// copied as that file if it is relative and leaves the directory, or if the under-store has no links.
 func Put(ctx context.Context, c *client.Client, sources []string, dst string, o PutOptions) (Stats, error) {
 	if err := CheckSources(sources); err != nil {
 		return Stats{}, err
 	}
 	return execute(ctx, c, o.Options, "put", "", func(ctx context.Context, r *run) error {
-		return (&putter{r, o}).put(ctx, sources, path.Clean(dst), strings.HasSuffix(dst, "/"))
+		return (&putter{run: r, PutOptions: o}).put(ctx, sources, path.Clean(dst), strings.HasSuffix(dst, "/"))
 	})
 }
 
@@ -49,7 +50,7 @@ func Put(ctx context.Context, c *client.Client, sources []string, dst string, o 
 // although a Read may still be blocked.
 func PutStream(ctx context.Context, c *client.Client, from io.Reader, dst string, o PutOptions) (Stats, error) {
 	return execute(ctx, c, o.Options, "put", "", func(ctx context.Context, r *run) error {
-		r.ok(ctx, (&putter{r, o}).stream(ctx, from, dst))
+		r.ok(ctx, (&putter{run: r, PutOptions: o}).stream(ctx, from, dst))
 		return nil
 	})
 }
@@ -58,6 +59,8 @@ func PutStream(ctx context.Context, c *client.Client, from io.Reader, dst string
 type putter struct {
 	*run
 	PutOptions
+
+	mounts []client.UFSMount
 }
 
 func (p *putter) put(ctx context.Context, sources []string, dst string, into bool) (err error) {
@@ -68,6 +71,9 @@ func (p *putter) put(ctx context.Context, sources []string, dst string, into boo
 	}
 	if !into && len(sources) > 1 {
 		return errs.E(errs.NotDir, "put", dst, nil).WithHint("end it with a slash to create the directory")
+	}
+	if p.mounts, err = p.client.ListUFS(ctx); err != nil {
+		return err
 	}
 	return p.runAll(ctx, func(yield func(task) bool) {
 		for _, src := range sources {
@@ -88,22 +94,18 @@ func (p *putter) source(ctx context.Context, src, dst string) task {
 	case err != nil:
 		return failedTask(err)
 	case !fi.IsDir():
-		return task{do: func() error { return p.file(ctx, src, dst) }}
+		return task{do: func() error { return p.file(ctx, src, dst, false) }}
 	case !p.Recursive:
 		return failedTask(errs.E(errs.IsDir, "put", src, nil).WithHint("copy a directory with -r"))
 	}
-	if err := p.checkOutside(ctx, src, dst); err != nil {
+	if err := p.checkOutside(src, dst); err != nil {
 		return failedTask(err)
 	}
-	return task{true, func() error { return p.tree(ctx, src, dst) }}
+	return task{true, func() error { return p.tree(ctx, src, dst, ".") }}
 }
 
 // checkOutside refuses to copy a directory into itself, which would never end.
-func (p *putter) checkOutside(ctx context.Context, src, dst string) error {
-	mounts, err := p.client.ListUFS(ctx)
-	if err != nil {
-		return err
-	}
+func (p *putter) checkOutside(src, dst string) error {
 	local, err := filepath.Abs(src)
 	if err != nil {
 		return err
@@ -113,13 +115,14 @@ func (p *putter) checkOutside(ctx context.Context, src, dst string) error {
 		at, ok := p.Mounted(src)
 		inside = ok && nspath.Within(dst, at)
 	}
-	if at, ok := ufskind.LocalPath(uriOf(mounts, dst)); inside || ok && nspath.Within(at, local) {
+	if at, ok := ufskind.LocalPath(uriOf(p.mounts, dst)); inside || ok && nspath.Within(at, local) {
 		return errs.E(errs.Invalid, "put", src, errors.New("a directory cannot be copied into itself"))
 	}
 	return nil
 }
 
-func (p *putter) tree(ctx context.Context, src, dst string) error {
+// tree copies a directory, whose path within its source is rel. One that exists keeps its attributes.
+func (p *putter) tree(ctx context.Context, src, dst, rel string) error {
 	dir, err := os.Open(src)
 	if err != nil {
 		return err
@@ -129,16 +132,20 @@ func (p *putter) tree(ctx context.Context, src, dst string) error {
 	if err != nil {
 		return err
 	}
-	mode := modeOf(src, fi) | 0o700 // the owner must be able to fill it
-	if _, err := p.client.Mkdir(ctx, dst, client.MkdirOptions{Parents: true, Attr: client.AttrChange{Mode: &mode}}); err != nil {
+	a, err := p.attrOf(src, fi, dst)
+	if err != nil {
+		return err
+	}
+	made, err := p.mkdir(ctx, dst, a, rel != ".")
+	if err != nil {
 		return err
 	}
 	p.dirs.Add(1)
-	return p.runAll(ctx, func(yield func(task) bool) {
+	err = p.runAll(ctx, func(yield func(task) bool) {
 		for {
 			entries, err := dir.ReadDir(pageSize)
 			for _, e := range entries {
-				if !yield(task{e.IsDir(), func() error { return p.child(ctx, e, src+"/"+e.Name(), path.Join(dst, e.Name())) }}) {
+				if !yield(task{e.IsDir(), func() error { return p.child(ctx, e, src, dst, rel) }}) {
 					return
 				}
 			}
@@ -150,23 +157,81 @@ func (p *putter) tree(ctx context.Context, src, dst string) error {
 			}
 		}
 	})
+	if made && ctx.Err() == nil {
+		p.ok(ctx, p.finishDir(ctx, dst, a))
+	}
+	return err
 }
 
-// child copies one entry of a local directory.
-func (p *putter) child(ctx context.Context, e fs.DirEntry, src, dst string) error {
-	if e.IsDir() {
-		return p.tree(ctx, src, dst)
+// mkdir reports whether it has made the directory. inTree has it replace a link.
+func (p *putter) mkdir(ctx context.Context, dst string, a client.AttrChange, inTree bool) (made bool, _ error) {
+	switch there, err := p.client.Stat(ctx, dst, client.StatOptions{}); {
+	case err == nil && there.IsLink() && inTree && !p.NoClobber:
+		if err := p.client.Remove(ctx, dst, client.RemoveOptions{}); err != nil {
+			return false, err
+		}
+	case err == nil && there.Dir:
+		a = client.AttrChange{} // it may be gone by now
 	}
-	if !e.Type().IsRegular() {
-		if fi, err := os.Stat(src); errors.Is(err, fs.ErrNotExist) || err == nil && !fi.Mode().IsRegular() {
-			p.leftOut(client.LeftOut{Path: src, Err: errors.New("it is neither a file nor a link to one")})
-			return nil
+	_, err := p.client.Mkdir(ctx, dst, client.MkdirOptions{Parents: true, Attr: whileFilled(a)})
+	return err == nil && !a.IsZero(), err
+}
+
+// child copies one entry of the local directory dir into dst.
+func (p *putter) child(ctx context.Context, e fs.DirEntry, dir, dst, rel string) error {
+	src, dst, rel := dir+"/"+e.Name(), path.Join(dst, e.Name()), path.Join(rel, e.Name())
+	switch {
+	case e.IsDir():
+		return p.tree(ctx, src, dst, rel)
+	case e.Type().IsRegular():
+		return p.file(ctx, src, dst, true)
+	case e.Type() != fs.ModeSymlink:
+		return errs.E(errs.Unsupported, "put", src, errors.New("it is a pipe, socket or device, and is not copied"))
+	}
+	target, err := os.Readlink(src)
+	if err != nil {
+		return err
+	}
+	fi, err := os.Stat(src)
+	toFile := err == nil && fi.Mode().IsRegular()
+	if !toFile || !p.Dereference && !leavesTree(rel, target) {
+		if err = p.link(ctx, dst, target); !toFile || !errors.Is(err, errs.Unsupported) {
+			return err
 		}
 	}
-	return p.file(ctx, src, dst)
+	return p.file(ctx, src, dst, true)
 }
 
-func (p *putter) file(ctx context.Context, src, dst string) error {
+// link makes a symbolic link, in place of a file or link.
+func (p *putter) link(ctx context.Context, dst, target string) error {
+	if m := mountOf(p.mounts, dst); !m.WriteBack && !ufskind.Of(m.URI).Links {
+		return errs.E(errs.Unsupported, "put", dst, errors.New("this under-store has no symbolic links")).WithHint("it has them with write=back")
+	}
+	if there, err := p.client.Stat(ctx, dst, client.StatOptions{}); err == nil && (p.NoClobber || there.IsLink() && there.Attr.Link == target) {
+		p.skipped.Add(1)
+		return nil
+	} else if err == nil {
+		if err := p.client.Remove(ctx, dst, client.RemoveOptions{}); err != nil {
+			return err
+		}
+	}
+	return p.track(0, func(func(int64)) error {
+		_, err := p.client.Symlink(ctx, dst, target, client.AttrChange{})
+		return err
+	})
+}
+
+// file copies one version of a local file. inTree has it replace a link, and not what that leads to.
+func (p *putter) file(ctx context.Context, src, dst string, inTree bool) (err error) {
+	for range maxVersions {
+		if err = p.version(ctx, src, dst, inTree); !errors.Is(err, errChanged) {
+			break
+		}
+	}
+	return err
+}
+
+func (p *putter) version(ctx context.Context, src, dst string, inTree bool) error {
 	f, err := os.Open(src)
 	if err != nil {
 		return err
@@ -179,14 +244,22 @@ func (p *putter) file(ctx context.Context, src, dst string) error {
 	if !fi.Mode().IsRegular() {
 		return p.stream(ctx, f, dst)
 	}
-	return p.write(ctx, f, fi.Size(), dst, client.AttrChange{Mode: new(modeOf(src, fi))})
+	a, err := p.attrOf(src, fi, dst)
+	if err != nil {
+		return err
+	}
+	return p.write(ctx, newSteadyReader(f, fi), fi.Size(), dst, a, inTree)
 }
 
-// modeOf returns the mode for the copy of a local file. Like cp it takes no ACL along, but it does not
-// give the mask to the group.
-func modeOf(src string, fi fs.FileInfo) uint32 {
-	l, _ := attr.ReadACL(func(buf []byte) (int, error) { return unix.Getxattr(src, attr.AccessXattr, buf) }) // not all file systems have them
-	return attr.Permissions{Mode: uint32(fi.Mode().Perm())}.With(attr.Change{ACL: &l}).Mode
+// attrOf returns the attributes for the copy of a local file. In a write-through bucket, most objects need none.
+func (p *putter) attrOf(src string, fi fs.FileInfo, dst string) (client.AttrChange, error) {
+	a, err := localAttr(src, fi)
+	if m := mountOf(p.mounts, dst); ufskind.Of(m.URI).Bucket && !m.WriteBack {
+		if a.MTime = nil; attr.IsUsual(*a.Mode, fi.IsDir()) {
+			a.Mode = nil
+		}
+	}
+	return a, errs.WrapOnce(err, "read the attributes of", src)
 }
 
 // stream copies from a pipe or a terminal. Such a read cannot be interrupted, so it runs
@@ -199,21 +272,19 @@ func (p *putter) stream(ctx context.Context, from io.Reader, dst string) error {
 		_, err := io.Copy(w, from)
 		w.CloseWithError(err)
 	}()
-	return p.write(ctx, r, 0, dst, client.AttrChange{})
+	return p.write(ctx, r, 0, dst, client.AttrChange{}, false)
 }
 
 // write uploads one file of about size bytes; 0 if the size is unknown.
-func (p *putter) write(ctx context.Context, from io.Reader, size int64, dst string, a client.AttrChange) error {
+func (p *putter) write(ctx context.Context, from io.Reader, size int64, dst string, a client.AttrChange, overLink bool) error {
 	err := p.track(size, func(sent func(int64)) error {
-		w, err := p.client.OpenWriter(ctx, dst, client.WriteOptions{Exclusive: p.NoClobber})
+		w, err := p.create(ctx, dst, client.WriteOptions{Exclusive: p.NoClobber}, overLink)
 		if err != nil {
 			return err
 		}
 		defer w.Abort()
-		if old := w.Entry(); old == nil || old.Attr == nil || old.Attr.ACL == "" { // a mode would change its ACL
-			if err := w.SetAttr(a); err != nil {
-				return err
-			}
+		if old := w.Entry(); old != nil && old.Attr != nil && old.Attr.ACL != "" {
+			a.Mode = nil // which would change its ACL
 		}
 		buf := make([]byte, min(max(size, 32<<10), copyBuffer))
 		for {
@@ -223,7 +294,7 @@ func (p *putter) write(ctx context.Context, from io.Reader, size int64, dst stri
 			}
 			sent(int64(n))
 			if errors.Is(end, io.EOF) {
-				return w.Close()
+				return closeWith(w, a)
 			}
 			if end != nil {
 				return errs.Wrap(end, "put", dst)

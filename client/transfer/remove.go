@@ -25,7 +25,7 @@ type RemoveOptions struct {
 // Remove deletes files and directories from their under-store. A directory at or below
 // which an under-store is mounted is refused before anything in it is deleted.
 func Remove(ctx context.Context, c *client.Client, paths []string, o RemoveOptions) (Stats, error) {
-	return execute(ctx, c, o.Options, "rm", "", func(ctx context.Context, run *run) error {
+	return execute(ctx, c, o.Options, opRemove, "", func(ctx context.Context, run *run) error {
 		r := &remover{run: run, RemoveOptions: o}
 		return r.runAll(ctx, func(yield func(task) bool) {
 			for _, p := range paths {

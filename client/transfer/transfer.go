@@ -21,8 +21,8 @@ type Options struct {
 	OnProgress func(Stats)
 	// OnError is called for each file or directory that fails. The error names the path.
 	OnError func(error)
-	// OnLeftOut is called for each name that cannot be treated as a file, such as an S3
-	// key with an empty segment, or a local socket. That is not a failure.
+	// OnLeftOut is called by Remove for each name that cannot be treated as a file, such as an S3
+	// key with an empty segment. For the other transfers such a name is a failure.
 	OnLeftOut func(client.LeftOut)
 }
 
@@ -47,6 +47,12 @@ var ErrIncomplete = errors.New("transfer is incomplete")
 // errReported tells a directory that something in it failed and has been reported.
 var errReported = errors.New("already reported")
 
+// The transfers.
+const (
+	opGet    = "get"
+	opRemove = "rm"
+)
+
 const (
 	defaultParallel = 8
 	// maxInARow is the number of consecutive failures, none of them caused by the file
@@ -58,6 +64,7 @@ const (
 type run struct {
 	client *client.Client
 	opts   Options
+	op     string
 	abort  context.CancelCauseFunc
 	// Directories have their own slots, because they wait for their files.
 	fileSlots, dirSlots chan struct{}
@@ -77,7 +84,7 @@ func execute(ctx context.Context, c *client.Client, o Options, op, subject strin
 	}
 	ctx, abort := context.WithCancelCause(ctx)
 	defer abort(nil)
-	r := &run{client: c, opts: o, abort: abort, fileSlots: make(chan struct{}, o.Parallel), dirSlots: make(chan struct{}, o.Parallel-1)}
+	r := &run{client: c, opts: o, op: op, abort: abort, fileSlots: make(chan struct{}, o.Parallel), dirSlots: make(chan struct{}, o.Parallel-1)}
 	err := work(ctx, r)
 	stats := r.stats()
 	switch {
@@ -117,7 +124,7 @@ func (r *run) fail(err error) {
 
 // leftOut reports a name that a listing could not show.
 func (r *run) leftOut(o client.LeftOut) {
-	if o.Failed {
+	if o.Failed || r.op != opRemove {
 		r.fail(errs.Wrap(o.Err, "", o.Path))
 	} else if r.opts.OnLeftOut != nil {
 		r.opts.OnLeftOut(o)

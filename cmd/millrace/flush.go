@@ -29,7 +29,8 @@ has it. It also retries the changes that the under-store has refused. While the 
 unreachable, it says why and waits; Ctrl-C and --timeout end the wait, not the uploads.
 
 It exits 1 if a change is refused, or if somebody else has written the same object, and lists
-these. On paths without write=back there is nothing to wait for.
+these. It also exits 1 if PATH does not exist, unless it was removed lately. On paths without
+write=back there is nothing to wait for.
 
 After a restore or recovery of the masters, uploads are suspended, since outdated changes could
 replace or delete newer objects. Check "millrace pending", discard what you do not want, and then
@@ -62,23 +63,10 @@ func (a *app) withOptionalPath(do func(ctx context.Context, cl *client.Client, p
 
 func flushAndReport(ctx context.Context, out *printer, cl *client.Client, p string, resume bool) error {
 	left, err := flush(ctx, out, cl, p, resume)
-	if err == nil {
-		warnIfMissing(ctx, out, cl, p)
-	}
 	if out.output == "json" {
 		return errors.Join(err, out.json(document.FlushOf(p, left, err)))
 	}
 	return explainFlush(out, p, err)
-}
-
-// warnIfMissing keeps a mistyped path from passing for a flushed one. It is no failure, since the
-// flush may have been for its removal.
-func warnIfMissing(ctx context.Context, out *printer, cl *client.Client, p string) {
-	ctx, cancel := context.WithTimeout(ctx, time.Second)
-	defer cancel()
-	if _, err := cl.Stat(ctx, p, client.StatOptions{}); errors.Is(err, client.ErrNotFound) {
-		out.warn(fmt.Errorf("%s does not exist; nothing is pending there", printable(p)))
-	}
 }
 
 // flush flushes a path and shows how much is left, which it also returns.

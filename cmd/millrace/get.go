@@ -19,7 +19,8 @@ func newGetCommand(a *app) *cobra.Command {
 		Long: `Copies the file SRC to the local path DST, or into DST if that is a directory.
 
 With -r, SRC may be a directory. It is copied into DST if that exists, and becomes DST
-otherwise. Files whose size and modification time already match are skipped.
+otherwise. Files whose size and modification time already match are skipped. Modes, times,
+extended attributes and symbolic links are kept.
 
 A file appears in DST only when all of it is on disk.`,
 		Args: cobra.ExactArgs(2),
@@ -50,7 +51,7 @@ func runGet(ctx context.Context, out *printer, cl *client.Client, f *failures, s
 		p = out.progress("get " + src)
 		restore = f.showAbove(p)
 	})
-	o.OnError, o.OnLeftOut = f.add, f.skipped
+	o.OnError = f.add
 	o.OnProgress = func(stats transfer.Stats) {
 		start()
 		p.update(progressOf(stats, false))

@@ -17,7 +17,8 @@ func newPutCommand(a *app) *cobra.Command {
 		Short: "Upload files to a writable under-store",
 		Long: `Copies the local file SRC to DST, or into DST if that is a directory or ends with a slash.
 If SRC is -, standard input is copied. With -r, SRC may be a directory; SRC/. copies only
-its contents. Missing directories are created.
+its contents. Missing directories are created. Modes, extended attributes and symbolic links
+are kept, and so are times except in a write-through bucket.
 
 A file appears in the under-store only when all of it has been uploaded.`,
 		Args: cobra.MinimumNArgs(2),
@@ -40,6 +41,7 @@ A file appears in the under-store only when all of it has been uploaded.`,
 	}
 	c.Flags().BoolVarP(&o.Recursive, "recursive", "r", false, "copy directories")
 	c.Flags().BoolVarP(&o.NoClobber, "no-clobber", "n", false, "skip files that already exist")
+	c.Flags().BoolVarP(&o.Dereference, "dereference", "L", false, "with -r, copy a symbolic link to a file as that file")
 	transferFlags(a.printer, c, &o.Options)
 	return c
 }

@@ -17,9 +17,10 @@ func newRecoveryCommand(a *app) *cobra.Command {
 		Use:   "recovery",
 		Short: "Recover files that were written through a mount but not uploaded",
 		Long: `If an upload fails at close (which shells do not report), or a mount ends while a file is
-open for writing, the worker keeps the file in its recovery directory for a day. On native
-and write-back paths, a rewrite that was never closed leaves its other version. These
-commands list, print, upload or discard such files.`,
+open for writing, the worker keeps the file in its recovery directory. After an outage or a
+refusal it stores a closed file by itself; others are kept for a day. On native and
+write-back paths, a rewrite that was never closed leaves its other version. These commands
+list, print, upload or discard such files.`,
 	}
 	var force bool
 	store := newRecoveryActionCommand(a, "store", "Upload files to their paths; an append is added to the current file",
@@ -115,7 +116,11 @@ func printRecovery(t *table, files []client.RecoveryFile) error {
 		if f.Append {
 			size = "+" + size
 		}
-		t.row(f.ID, f.Path, size, timeText(f.Until), f.Reason)
+		until := "it is stored"
+		if !f.Until.IsZero() {
+			until = timeText(f.Until)
+		}
+		t.row(f.ID, f.Path, size, until, f.Reason)
 	}
 	return t.flush()
 }

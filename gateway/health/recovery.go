@@ -44,6 +44,6 @@ func (e *checker) checkRecovery(ctx context.Context, st *client.Status) {
 		}
 	}
 	if left > 0 {
-		e.Problem("recovery", fmt.Sprintf("%d written files were not stored, and are kept for a day", left), "millrace recovery ls")
+		e.Problem("recovery", fmt.Sprintf("%d written files were not stored, and are kept for recovery", left), "millrace recovery ls")
 	}
 }

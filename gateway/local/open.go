@@ -141,8 +141,12 @@ func (t *task) lookUpAll(n int, at func(i int) *file) []found {
 		_ = group.Wait() // there are no errors
 	}
 	for i, f := range all {
-		if f.err == nil && !f.e.Dir && f.e.Ticket == nil {
+		switch {
+		case f.err != nil || f.e.Dir:
+		case f.e.Ticket == nil:
 			all[i].err = errs.Wrap(access.ErrUnreadable, "open", f.e.Path)
+		default:
+			all[i].err = f.e.CheckBytes()
 		}
 	}
 	t.auditItems(all, at)

@@ -78,6 +78,11 @@ func (t *tickets) seal(of *block.Ticket) []byte {
 
 // issued returns an entry as the caller gets it.
 func (t *task) issued(e *client.Entry) *client.Entry {
+	if e.CheckBytes() != nil { // a ticket would stand for an empty file
+		bare := *e
+		bare.Ticket = nil
+		return &bare
+	}
 	if t.c.account == nil || e.Ticket == nil {
 		return e
 	}

@@ -23,7 +23,6 @@ const xattrPrefix = "user."
 // attributes answers the operations on modes, owners, times and extended attributes.
 type attributes struct{ client *client.Client }
 
-// set has no effect where the under-store keeps no attributes, as in S3A.
 func (a attributes) set(ctx context.Context, c *call, change client.AttrChange) error {
 	if c.malformed != nil {
 		return c.malformed

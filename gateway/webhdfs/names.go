@@ -10,6 +10,7 @@ import (
 	"millrace/client"
 	"millrace/client/transfer"
 	"millrace/internal/access"
+	"millrace/internal/attr"
 	"millrace/internal/errs"
 	"millrace/internal/nspath"
 )
@@ -17,10 +18,10 @@ import (
 // namer answers the operations that make, move and remove names.
 type namer struct{ client *client.Client }
 
-// newAttr returns the attributes of something new in a directory. Under write-back it gets none if its mode
-// is the usual one, since they keep it in the masters' tree for good.
+// newAttr returns the attributes of something new in a directory. In a bucket it gets none if its mode
+// is the usual one, since they keep it in the masters' tree or in the attribute index for good.
 func newAttr(c *call, dir *client.Entry, mode, usual uint32) (a client.AttrChange) {
-	if dir.WriteBack && mode == usual && (dir.Attr == nil || dir.Attr.DefaultACL == "") || !dir.WriteBack && !dir.Attr.IsKept() {
+	if dir.WriteBack && mode == usual && (dir.Attr == nil || dir.Attr.DefaultACL == "") || !dir.WriteBack && !dir.Attr.IsKept() && attr.IsUsual(mode, usual == dirMode) {
 		return a
 	}
 	if a.Mode, a.Umasked = &mode, c.umasked(mode); hasTree(dir) {

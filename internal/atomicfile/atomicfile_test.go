@@ -40,7 +40,7 @@ func both(t *testing.T, test func(t *testing.T, anonymous bool)) {
 // commit writes a file and returns what becomes of it.
 func commit(t *testing.T, w *Writer, path, content string, mtime time.Time) error {
 	t.Helper()
-	f, err := w.Create(path)
+	f, err := w.Create(path, 0o666)
 	if err != nil {
 		return err
 	}
@@ -179,7 +179,7 @@ func TestAbandoned(t *testing.T) {
 		}
 	}
 	writing := newWriter(t, dir, false)
-	f, err := writing.Create(filepath.Join(dir, "f"))
+	f, err := writing.Create(filepath.Join(dir, "f"), 0o666)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -225,7 +225,7 @@ func TestCanceled(t *testing.T) {
 	cancel()
 	var told error
 	for told == nil { // until the choice falls on the end of the context
-		f, err := w.Create(filepath.Join(dir, "f"))
+		f, err := w.Create(filepath.Join(dir, "f"), 0o666)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -253,7 +253,7 @@ func BenchmarkCommit(b *testing.B) {
 	n := 0
 	for b.Loop() {
 		n++
-		f, err := w.Create(filepath.Join(w.dir, fmt.Sprint(n/1000), fmt.Sprint(n)))
+		f, err := w.Create(filepath.Join(w.dir, fmt.Sprint(n/1000), fmt.Sprint(n)), 0o666)
 		if err != nil {
 			b.Fatal(err)
 		}

@@ -1,6 +1,7 @@
 package atomicfile
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io/fs"
@@ -25,10 +26,10 @@ type File struct {
 }
 
 // Create starts a file that Commit will put at path, and creates missing parent
-// directories. Its mode follows the umask.
-func (w *Writer) Create(path string) (*File, error) {
+// directories. Its mode is perm without the umask.
+func (w *Writer) Create(path string, perm fs.FileMode) (*File, error) {
 	w.removeStale(filepath.Dir(path))
-	f, err := w.create(path)
+	f, err := w.create(path, perm)
 	if !errors.Is(err, fs.ErrNotExist) {
 		return f, err
 	}
@@ -36,21 +37,21 @@ func (w *Writer) Create(path string) (*File, error) {
 	if err := os.MkdirAll(filepath.Dir(path), 0o777); err != nil { //nolint:gosec // the user's umask decides
 		return nil, writeError(filepath.Dir(path), err)
 	}
-	return w.create(path)
+	return w.create(path, perm)
 }
 
-func (w *Writer) create(path string) (*File, error) {
+func (w *Writer) create(path string, perm fs.FileMode) (*File, error) {
 	f := &File{w: w, path: path}
 	dir := filepath.Dir(path)
 	var err error
 	if w.anonymous {
-		f.file, err = os.OpenFile(dir, os.O_WRONLY|unix.O_TMPFILE, 0o666) //nolint:gosec // the user's umask decides
+		f.file, err = os.OpenFile(dir, os.O_WRONLY|unix.O_TMPFILE, perm)
 		if err == nil {
 			return f, nil
 		}
 	}
 	if !w.anonymous || errors.Is(err, unix.EOPNOTSUPP) || errors.Is(err, unix.EISDIR) || errors.Is(err, unix.EINVAL) {
-		f.file, f.temp, err = createTemp(dir)
+		f.file, f.temp, err = createTemp(dir, perm)
 	}
 	if err != nil {
 		return nil, writeError(path, err)
@@ -93,14 +94,11 @@ func (f *File) Discard() {
 	_ = f.file.Close() // nothing of it is wanted
 }
 
+// Name returns a path by which the file's attributes can be set before its commit.
+func (f *File) Name() string { return cmp.Or(f.temp, f.procPath()) }
+
 // setMTime sets the modification time.
-func (f *File) setMTime(t time.Time) error {
-	name := f.temp
-	if name == "" {
-		name = f.procPath()
-	}
-	return writeError(f.path, os.Chtimes(name, t, t))
-}
+func (f *File) setMTime(t time.Time) error { return writeError(f.path, os.Chtimes(f.Name(), t, t)) }
 
 func (f *File) procPath() string {
 	return filepath.Join(procFDs, strconv.Itoa(int(f.file.Fd())))

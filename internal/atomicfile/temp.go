@@ -28,10 +28,10 @@ func tempName(dir string) string {
 }
 
 // createTemp creates and locks a file with a temporary name.
-func createTemp(dir string) (f *os.File, name string, err error) {
+func createTemp(dir string, perm fs.FileMode) (f *os.File, name string, err error) {
 	for {
 		name = tempName(dir)
-		f, err = os.OpenFile(name, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o666) //nolint:gosec // the user's umask decides
+		f, err = os.OpenFile(name, os.O_WRONLY|os.O_CREATE|os.O_EXCL, perm)
 		if errors.Is(err, fs.ErrExist) {
 			continue
 		}

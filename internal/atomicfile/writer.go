@@ -141,6 +141,34 @@ func (w *Writer) UpToDate(path string, size int64, mtime time.Time) (bool, error
 	return same && fi.Mode().IsRegular() && fi.Size() == size, nil
 }
 
+// Mkdir makes a directory unless there is one. It refuses a symbolic link, through which files would land elsewhere.
+func (w *Writer) Mkdir(path string, perm fs.FileMode) error {
+	err := os.Mkdir(path, perm)
+	if err == nil {
+		w.dirtyNames.Store(true)
+	} else if fi, missing := os.Lstat(path); missing == nil && fi.IsDir() {
+		return nil
+	} else if missing == nil {
+		err = unix.ENOTDIR
+	}
+	return writeError(path, err)
+}
+
+// Symlink puts a symbolic link at path, in place of a file or link. It reports whether that link was there already.
+func (w *Writer) Symlink(target, path string) (wasThere bool, _ error) {
+	if old, err := os.Readlink(path); err == nil && old == target {
+		return true, nil
+	}
+	w.dirtyNames.Store(true)
+	err := os.Symlink(target, path)
+	if errors.Is(err, fs.ErrExist) {
+		if err = unix.Unlink(path); err == nil {
+			err = os.Symlink(target, path)
+		}
+	}
+	return false, writeError(path, err)
+}
+
 // MayFit returns false if the file system reports less free space than size. A quota may
 // still refuse the file.
 func (w *Writer) MayFit(size int64) bool {
@@ -154,7 +182,7 @@ func (w *Writer) MayFit(size int64) bool {
 // CheckSpace tests whether the directory still takes a file of that size. It writes at
 // most 1 MiB.
 func (w *Writer) CheckSpace(size int64) error {
-	f, err := w.create(filepath.Join(w.dir, "x"))
+	f, err := w.create(filepath.Join(w.dir, "x"), 0o600)
 	if err == nil {
 		defer f.Discard()
 		p := make([]byte, min(size, 1<<20))
@@ -170,7 +198,7 @@ func (w *Writer) CheckSpace(size int64) error {
 // finer than a millisecond counts as a millisecond.
 func (w *Writer) probeGranularity() time.Duration {
 	const exact = time.Millisecond
-	f, err := w.create(filepath.Join(w.dir, "x"))
+	f, err := w.create(filepath.Join(w.dir, "x"), 0o600)
 	if err != nil {
 		return exact // Create will report the error
 	}

@@ -23,13 +23,14 @@ type Attr struct {
 	ACL, DefaultACL ACL
 	// Link is the target of a symbolic link, and else empty.
 	Link string
+	// Followed says that the entry of this link describes what it leads to. Otherwise it has no bytes.
+	Followed bool
 	// Origin tells clients what a copy of the link has to inherit, if anything.
 	Origin Origin
 	// Inode is nil outside of native under-stores.
 	Inode *Inode
 
-	// Indexed says that they come from the attribute index of a bucket, which only write-back can change.
-	// Unset is then as in Inode.
+	// Indexed says that they come from the attribute index of a bucket. Unset is then as in Inode.
 	Indexed bool
 	// KeepsACLs says that its under-store has ACLs.
 	KeepsACLs bool

@@ -24,6 +24,18 @@ func (a *Attr) Apply(c Change) {
 	a.Mode, a.ACL, a.DefaultACL = p.Mode, p.ACL, p.DefaultACL
 }
 
+// IsPrivate reports whether a mode, which may be nil, keeps anybody from reading.
+func IsPrivate(mode *uint32) bool { return mode != nil && *mode&0o444 != 0o444 }
+
+// IsUsual reports whether the mode of something new is the one that objects are shown with, apart from the umask's
+// write bits. Such a mode is not worth a line in the attribute index of a write-through bucket.
+func IsUsual(mode uint32, isDir bool) bool {
+	if isDir {
+		return mode&0o1777|0o022 == 0o777
+	}
+	return mode&0o1777|0o022 == 0o666
+}
+
 // StatMode returns the mode as stat(2) shows it and chmod(2) takes it: with an ACL, the group's bits are
 // its mask. Only who enforces the ACL may go by it.
 func (p Permissions) StatMode() uint32 {

@@ -63,6 +63,12 @@ func IsProperty(name string) bool {
 	}
 }
 
+// IsPortable reports whether a header goes with an object into another under-store, which has its own encryption
+// and storage classes.
+func IsPortable(name string) bool {
+	return IsProperty(name) && name != "x-amz-storage-class" && name != "x-amz-meta-millrace-draft" && !strings.HasPrefix(name, "x-amz-server-side-encryption")
+}
+
 // New encodes the headers of a version.
 func New(headers map[string]string, modified time.Time, flags Flags) Metadata {
 	b := binary.AppendVarint(append(make([]byte, 0, 128), byte(flags)), modified.Unix())

@@ -64,8 +64,8 @@ func GenericOptions() []Option {
 func bucketOptions() []Option {
 	return []Option{
 		{"connections", Tunes, "NUMBER", "idle connections to keep open (512)"},
-		{"index", Tunes, "on|off", "whether to show the links, modes and times that write-back has stored (on, if the bucket has them when it is bound)"},
-		{"attributes", Writes, "ignore|strict", "whether chmod, chown and utimes do nothing or are refused (ignore)"},
+		{"index", Tunes, "on|off", "whether to show the links, modes and times of a bucket's attribute index (on, once one is found)"},
+		{"attributes", Writes, "keep|ignore|strict", "whether chmod, chown and utimes in a write-through bucket go to its attribute index, do nothing or are refused (keep)"},
 	}
 }
 

@@ -7,6 +7,7 @@ import (
 	"maps"
 	"net/http"
 	"os"
+	"path"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -57,12 +58,13 @@ func otherBindingsSeeLinksModesAndTimes(t *testing.T, u *uploading) {
 	for _, mode := range modes {
 		at := func(p string) string { return in(m, "back/"+mode+"/"+p) }
 		must.OK(t, errors.Join(os.MkdirAll(at("blobs"), 0o750), os.Mkdir(at("main"), 0o755), os.WriteFile(at("blobs/f"), data, 0o600),
-			os.WriteFile(at("replaced"), data, 0o700), os.Chmod(at("blobs/f"), os.ModeSetuid|0o700), os.Chtimes(at("blobs/f"), then, then),
+			os.WriteFile(at("replaced"), data, 0o755), os.WriteFile(at("private"), data, 0o600), os.Chmod(at("blobs/f"), os.ModeSetuid|0o700), os.Chtimes(at("blobs/f"), then, then),
 			os.Symlink("../blobs/f", at("main/config")), os.Symlink("main", at("current")), os.Symlink("loop", at("loop")), os.Symlink("old", at("latest"))))
 		u.run(t, "flush")
 		must.OK(t, os.Chtimes(at("blobs"), then, then))
 		u.run(t, "flush")
 		u.put(t, mode+"/replaced", []byte("theirs"))
+		u.put(t, mode+"/private", []byte("theirs"))
 		u.putWithMetadata(t, mode+"/latest", "blobs/f", map[string]string{"mode": "0120777"}) // by a cluster that was lost just then
 	}
 	for _, mode := range modes {
@@ -74,7 +76,7 @@ func otherBindingsSeeLinksModesAndTimes(t *testing.T, u *uploading) {
 		at := func(p string) string { return in(m, root+p) }
 		for p, want := range map[string]string{
 			"blobs": "drwxr-x--- 1000000000", "blobs/f": "-rwx------ 1000000000", "main/config": "-> ../blobs/f", "current": "-> main", "loop": "-> loop",
-			"latest": "-> blobs/f",
+			"latest": "-> blobs/f", "private": "-rw-------",
 		} {
 			wantLook(t, at(p), want)
 		}
@@ -99,6 +101,86 @@ func otherBindingsSeeLinksModesAndTimes(t *testing.T, u *uploading) {
 			t.Errorf("%s: the link stays", mode)
 		}
 	}
+}
+
+// What is written at team/ looks the same from above and from below, also for bindings that were there before.
+func otherPrefixesSeeTheSame(t *testing.T, u *uploading) {
+	bind := func(at, prefix, write string) {
+		u.addUFS(t, at, u.bucket.URI(prefix), u.bucket.S3.Options(t), "write="+write)
+	}
+	data, then := []byte("weights"), time.Unix(1e9, 0)
+	u.objects(t, 10, "team/run/old")
+	bind("/early-above", "", "read-only")
+	bind("/early-below", "team/run", "read-only")
+	bind("/team", "team", "back")
+	m := u.mountOn(t, 0)
+	for _, p := range []string{"early-above/team/run/old", "early-below/old"} {
+		wantLook(t, in(m, p), "-r")
+	}
+	at := func(p string) string { return in(m, "team/"+p) }
+	must.OK(t, errors.Join(os.Mkdir(at("run/blobs"), 0o750), os.WriteFile(at("run/blobs/f"), data, 0o700), os.Chtimes(at("run/blobs/f"), then, then),
+		os.WriteFile(at(".env"), data, 0o600), os.Symlink("blobs/f", at("run/config")), os.Symlink("blobs", at("run/current"))))
+	u.run(t, "flush")
+	u.run(t, "sync", "/early-above")
+	u.run(t, "sync", "/early-below")
+	for _, way := range []string{"stat", "list", "walk"} {
+		bind("/above-"+way, "", "through")
+		bind("/below-"+way, "team/run", "through")
+	}
+	for _, root := range []string{"/above-walk", "/below-walk"} {
+		var links []string
+		for e, err := range u.cl.List(bounded(t), root, client.ListOptions{Recursive: true, LeftOut: func(o client.LeftOut) { links = append(links, path.Base(o.Path)) }}) {
+			must.OK(t, err)
+			if name := path.Base(e.Path); e.IsLink() {
+				links = append(links, name)
+			} else if (e.Attr == nil) != (name == "old") {
+				t.Errorf("%s is listed with %+v", e.Path, e.Attr)
+			}
+		}
+		if !slices.Equal(links, []string{"config", "current"}) {
+			t.Errorf("%s has the links %q", root, links)
+		}
+	}
+	for _, root := range []string{"above-stat/team/run", "below-stat"} {
+		wantPath(t, u.cl, "/"+root+"/current/f", data)
+	}
+	for _, root := range []string{"above-list/team/run", "below-list", "early-above/team/run", "early-below"} {
+		if listed, err := os.ReadDir(in(m, root)); len(listed) != 4 {
+			t.Errorf("%s has %v, %v", root, listed, err)
+		}
+		for p, want := range map[string]string{"blobs": "drwxr-x---", "blobs/f": "-rwx------ 1000000000", "config": "-> blobs/f", "current": "-> blobs"} {
+			wantLook(t, in(m, root+"/"+p), want)
+		}
+	}
+
+	// A file that is made again below is plain there.
+	must.OK(t, errors.Join(os.Remove(in(m, "below-list/blobs/f")), os.WriteFile(in(m, "below-list/blobs/f"), data, 0o644)))
+	wantLook(t, in(m, "below-list/blobs/f"), "-rw-r--r--")
+	u.run(t, "ufs", "rm", "/below-list") // which saves its index
+	u.run(t, "sync", "/above-list")
+	wantLook(t, in(m, "above-list/team/run/blobs/f"), "-rw-r--r--")
+
+	// A directory goes with the indexes in it.
+	u.run(t, "ufs", "rm", "/team")
+	u.run(t, "rm", "-r", "/above-list/team")
+	for _, key := range []string{"team/", "team/run/"} {
+		if u.get(t, key+indexObject) != nil {
+			t.Errorf("the index in %s stays", key)
+		}
+	}
+}
+
+func flushOfAMistypedPathFails(t *testing.T, u *uploading) {
+	u.write(t, "runs/7/model", client.WriteOptions{}, []byte("weights"))
+	for _, p := range []string{"/back/run/7", "/back/runs/8", "/bak/runs"} {
+		wantError(t, u.cl.Flush(bounded(t), p, client.FlushOptions{}), client.ErrNotFound)
+	}
+	u.run(t, "flush", "/back/runs/7")
+	u.run(t, "rm", "-r", "/back/runs/7")
+	for _, p := range []string{"/back/runs/7", "/back/runs/7", "/back/runs/7/model"} {
+		u.run(t, "flush", p)
+	}
+	u.shows(t, map[string][]byte{"runs/7/model": nil})
 }
 
 // `up` gives up its last flush only if that has a cause, so one that waits for the index must have it.
@@ -171,8 +253,8 @@ func TestImportedLinksLeaveNoGrant(t *testing.T) {
 	must.OK(t, second(ann.SetAttr(ctx, "/back/home", "", client.AttrChange{MTime: new(time.Now())})))
 	wantError(t, second(ann.Open(ctx, "/back/home/f")), client.ErrNotFound)
 	for _, suffix := range []string{"", "2"} { // a rename takes them into the tree
-		wantPath(t, ann, "/back/ann/file"+suffix, nil)
-		wantPath(t, ann, "/back/ann/twice"+suffix, nil)
+		wantError(t, second(ann.Open(ctx, "/back/ann/file"+suffix)), client.ErrInvalid)
+		wantError(t, second(ann.Open(ctx, "/back/ann/twice"+suffix)), client.ErrInvalid)
 		wantError(t, second(ann.Open(ctx, "/back/ann/dir"+suffix+"/f")), client.ErrNotFound)
 		for _, p := range []string{"file" + suffix, "dir" + suffix + "/f"} {
 			if writeWhole(ctx, ann, "/back/ann/"+p, []byte("ann")) == nil {

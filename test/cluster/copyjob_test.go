@@ -224,7 +224,8 @@ func TestCopyJobs(t *testing.T) {
 		"refusals": copyRefusals, "filters": copyFilters, "retry": copyRetry, "incomplete": copyIncomplete,
 		"damage": copyDamage, "digest": copyWrongMD5, "replaced": copyReplaced, "manifest": copyManifest, "rotation": pruneUnderRotation,
 		"guards": pruneGuards, "renamed": pruneAfterRename, "backups": copyWithBackupDir, "aliases": copyOntoItself, "omissions": copyOmissions,
-		"cut": restoreAfterCutRun, "nested": restoreNested, "pages": restoreNestedBehindAPage, "used": restoreOfAUsedCopy, "metadata": restoreMetadata,
+		"spared": pruneRespectsFilters,
+		"cut":    restoreAfterCutRun, "nested": restoreNested, "pages": restoreNestedBehindAPage, "used": restoreOfAUsedCopy, "metadata": restoreMetadata,
 		"again": restoreSameBytesAgain, "acls": restoreRevokedACLs,
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"millrace/client"
 	"millrace/internal/must"
@@ -54,6 +55,19 @@ func (c *copying) localTree(t *testing.T, at, write string, names ...string) str
 	}
 	c.bindURI(t, at, "file://"+dir, write, nil)
 	return dir
+}
+
+func pruneRespectsFilters(t *testing.T, b between) {
+	b.from.fill(t, "new")
+	b.to.fill(t, "old", "too/large")
+	job := mirrorOf(b.src, b.dst)
+	job.Options.OlderThan = time.Hour
+	b.copy(t, job)
+	b.wantNames(t, b.dst, "old", "too/large")
+	b.to.Put(t, "too/large", make([]byte, 1<<20))
+	job.Options.OlderThan, job.Options.MaxSize = 0, 1<<19
+	b.copy(t, job)
+	b.wantNames(t, b.dst, "new", "too/large")
 }
 
 func pruneGuards(t *testing.T, b between) {
@@ -167,13 +181,14 @@ func copyOntoItself(t *testing.T, b between) {
 	b.wantNames(t, b.dst, "data/v2/a")
 
 	dir := b.localTree(t, "/aliases/rw", "through", "data/v2/a", "project/b")
+	putFile(t, dir+"/data/v2/a", make([]byte, 1000))
 	must.OK(t, os.Symlink("../data/v2", dir+"/project/current"))
 	b.bindURI(t, "/aliases/ro", "file://"+dir, "read-only", nil)
 	b.refuses(t, refusal, "copy", "/aliases/ro/project/current", "/aliases/rw/data")
 	job := mirrorOf("/aliases/ro/project", "/aliases/rw/data")
-	job.Options.MinSize = 1000 // new files would have to become stable first
+	job.Options.MinSize, job.Options.Exclude = 1000, []string{"/aliases/ro/project/current/a"} // new files would have to become stable first
 	b.fails(t, job, "is the same file as /aliases/ro/project/current/a", job.Target)
-	wantFile(t, dir+"/data/v2/a", []byte("data/v2/a"))
+	wantFile(t, dir+"/data/v2/a", make([]byte, 1000))
 }
 
 func copyOmissions(t *testing.T, b between) {

@@ -185,6 +185,7 @@ func TestNativeOnTwoHosts(t *testing.T) {
 	}
 	run(t, false, map[string]func(*testing.T, twoHosts){ // these count what is cached, or use the under-stores of others
 		"borders": storesStayApart, "edits": editsAreNotCached, "holes": holesAreNotCached, "moves": movedDirectoriesLoseTheirPaths,
+		"chmod": changesReachWhatHasTheName,
 	})
 	t.Run("together", func(t *testing.T) {
 		run(t, true, map[string]func(*testing.T, twoHosts){
@@ -220,6 +221,26 @@ func (n *native) removeOpenFiles(t *testing.T, a, b string) (check func(*testing
 		for name, f := range open {
 			n.segmentsWith(t, content(name, ownSegment))
 			wantBytes(t, f, content(name, ownSegment))
+		}
+	}
+}
+
+// Another host moves a file aside while its name is cached here, and open.
+func changesReachWhatHasTheName(t *testing.T, h twoHosts) {
+	for i, change := range []func(p string, f *os.File) error{
+		func(p string, f *os.File) error { return errors.Join(f.Chmod(0o640), os.Chmod(p, 0o600)) },
+		func(p string, f *os.File) error {
+			return errors.Join(unix.Setxattr(p, "user.a", []byte("a"), 0), os.Chmod(p, 0o600), f.Chmod(0o640))
+		},
+	} {
+		key := fmt.Sprint("key", i)
+		must.OK(t, os.WriteFile(h.a+key, []byte("old"), 0o644))
+		f := openFile(t, h.b+key, os.O_RDONLY)
+		must.OK(t, errors.Join(os.Rename(h.a+key, h.a+key+".old"), os.WriteFile(h.a+key, []byte("new"), 0o644), change(h.b+key, f)))
+		for name, want := range map[string]uint32{key: 0o600, key + ".old": 0o640} {
+			if e, err := h.on(t, 0).Stat(bounded(t), h.dir+name, client.StatOptions{}); err != nil || e.Attr.Mode != want || e.Inode().HasXattrs != (name == "key1") {
+				t.Errorf("%s has %+v, %v; want the mode %o", name, e, err, want)
+			}
 		}
 	}
 }

@@ -175,7 +175,7 @@ func TestSchedulesOfSnapshots(t *testing.T) {
 			t.Errorf("she sees %+v, %v", all, err)
 		}
 		n.snapshot(t, ann, "/scratch/shared/d", "/scratch/ann/clone", client.SnapshotOptions{Clone: true})
-		wantPath(t, ann, "/scratch/ann/clone/up", nil) // which the masters do not follow for her
+		wantError(t, second(ann.Open(bounded(t), "/scratch/ann/clone/up")), client.ErrInvalid) // which the masters do not follow for her
 
 		// A writer reads what it shares with a file that it may not write, and then with one that is gone.
 		must.OK(t, admin.Remove(bounded(t), "/scratch/shared/d/f", client.RemoveOptions{}))

@@ -173,6 +173,7 @@ func TestWriteBackOfOneHost(t *testing.T) {
 	inTurn(t, n.Cluster, func(t *testing.T) *uploading { return n.overBucket(t, "1") }, map[string]func(*testing.T, *uploading){
 		"bindings": otherBindingsSeeLinksModesAndTimes, "flush": flushSaysWhyTheIndexIsNotSaved, "jobs": jobsUseTheIndex,
 		"others": writersMeetWhatOthersHaveStored, "paths": writersByPathUnderWriteBack, "operations": operationsOnWriteBack,
+		"prefixes": otherPrefixesSeeTheSame, "transfers": transfersAreWhole, "mistyped": flushOfAMistypedPathFails,
 	})
 }
 

@@ -188,7 +188,7 @@ func TestWriteBackGrants(t *testing.T) {
 	for name, target := range map[string]string{"file": "../secret/object", "dir": "../secret"} {
 		must.OK(t, second(trees.Make(ctx, at("ann/"+name), client.NewInode{Type: syscall.S_IFLNK, Target: target})))
 	}
-	wantPath(t, ann, "/back/ann/file", nil) // a link that is not followed is an empty file
+	wantError(t, second(ann.Open(ctx, "/back/ann/file")), client.ErrInvalid) // it is not followed
 	wantError(t, second(ann.Open(ctx, "/back/ann/dir/object")), client.ErrNotFound)
 	if writeWhole(ctx, ann, "/back/ann/file", []byte("ann")) == nil || writeWhole(ctx, ann, "/back/ann/dir/object", []byte("ann")) == nil ||
 		ann.Remove(ctx, "/back/ann/dir/object", client.RemoveOptions{}) == nil {

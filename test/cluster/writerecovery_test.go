@@ -93,6 +93,50 @@ func TestWhatAShellCouldNotStoreIsRecovered(t *testing.T) {
 	w.holds(t, "/unwanted", nil)
 }
 
+func TestOutputOfAnOutageIsStoredAfterIt(t *testing.T) {
+	t.Parallel()
+	w := start(t, 1, 1, func(cfg *Config) {
+		roomForDrafts(cfg)
+		cfg.Env = append(cfg.Env, "MILLRACE_WORKER_UPLOAD_STALL=1s")
+	}).bindBucket(t)
+	w.bucket.Put(t, "results", []byte("1\n"))
+	cl := w.on(t, 0)
+	var all []*client.Writer
+	for _, f := range []struct {
+		path, text string
+		o          client.WriteOptions
+	}{
+		{"/twice", "old", client.WriteOptions{}},
+		{"/twice", "new", client.WriteOptions{}},
+		{"/taken", "ours", client.WriteOptions{}},
+		{"/lock", "pid", client.WriteOptions{Exclusive: true}},
+		{"/results", "2\n", client.WriteOptions{Keep: true}},
+	} {
+		f.o.Recover = true
+		all = append(all, draft(t, cl, f.path, f.o, []byte(f.text)))
+	}
+	must.OK(t, writeWhole(bounded(t), cl, "/probed", nil))
+	w.proxy.Inject(func(*http.Request, string) testenv.Fault { return testenv.Fault{Disconnect: true} })
+	wantFailure(t, all[0].Close(), client.ErrUnavailable, "/twice")
+	var closes errgroup.Group
+	for _, f := range all[1:] {
+		closes.Go(f.Close)
+	}
+	wantError(t, closes.Wait(), client.ErrUnavailable)
+	w.Workers()[0].Kill()
+	launch(t, w.Workers()[0])
+	w.bucket.Put(t, "taken", []byte("theirs"))
+	w.proxy.Inject(nil)
+	eventually(t, "the rest expires", func() bool {
+		files, err := cl.RecoveryFiles(bounded(t))
+		return err == nil && len(files) == 3 && !slices.ContainsFunc(files, func(f client.RecoveryFile) bool { return f.Until.IsZero() })
+	})
+	w.unstored(t, "/lock", "/taken", "/twice")
+	for path, want := range map[string][]byte{"/twice": []byte("new"), "/taken": []byte("theirs"), "/lock": nil, "/results": []byte("1\n2\n")} {
+		w.holds(t, path, want)
+	}
+}
+
 func TestOpenFilesOfAStoppedMountAreRecovered(t *testing.T) {
 	t.Parallel()
 	w := start(t, 1, 1, func(cfg *Config) {

@@ -183,7 +183,7 @@ func attributesChange(s *site) {
 	if s.s3 != nil {
 		s.fails(err, unix.EOPNOTSUPP)
 		s.fails(os.Symlink("f", s.path("link")), unix.EOPNOTSUPP)
-		s.sh(`test "$(stat -c %a:%u f)" = 644:0`)
+		s.sh(`echo other > f; echo more >> f; test "$(stat -c %a:%u:%g f)" = 751:12:34`)
 		return
 	}
 	s.ok(err)

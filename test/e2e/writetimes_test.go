@@ -26,7 +26,7 @@ func timesOfDirectories(s *site, others otherMounts) {
 		change    func()
 	}{
 		{"write", "d", func() { s.sh(`echo 1 > d/f`) }},
-		{"store", "d", func() { s.sh(`echo 2 >> d/f`) }},
+		{"store", "d", func() { s.sh(`echo 2 > d/f`) }},
 		{"rename", "d", func() { s.ok(os.Rename(s.path("d/f"), s.path("d/g"))) }},
 		{"remove", "d", func() { s.ok(os.Remove(s.path("d/g"))) }},
 		{"mkdir", "d", func() { s.ok(os.Mkdir(s.path("d/sub"), 0o755)) }},
@@ -55,7 +55,14 @@ func timesOfDirectories(s *site, others otherMounts) {
 	}
 	past := time.Unix(1e9, 0)
 	s.ok(os.Chtimes(s.path("d"), past, past))
-	if now := s.modified("d"); now.Equal(past) != (s.s3 == nil) {
+	if now := s.modified("d"); !now.Equal(past) {
 		s.t.Errorf("after utimes the time is %v", now)
 	}
+	s.sh(`echo 1 > d/later`)
+	eventually(s.t, "a later change counts", func() error {
+		if now := others[0].modified("d"); time.Since(now) > time.Hour {
+			return fmt.Errorf("another mount shows %v", now)
+		}
+		return nil
+	})
 }

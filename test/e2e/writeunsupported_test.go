@@ -15,7 +15,6 @@ func TestLogExplainsWhatIsUnsupported(t *testing.T) {
 	s := newSite(t, "s3")
 	s.sh(`for d in first second; do
 			mkdir $d; echo text > $d/f
-			chmod 600 $d/f; chown 12 $d/f; touch -d 2001-01-01 $d/f
 			for call in "ln -s f $d/soft" "ln $d/f $d/hard" "mkfifo $d/pipe"; do if $call; then exit 1; fi; done
 		done`)
 	for _, d := range []string{"first", "second"} {
@@ -25,9 +24,6 @@ func TestLogExplainsWhatIsUnsupported(t *testing.T) {
 	s.up.stop()
 	log := strings.Split(s.up.Log(), "\n")
 	for op, want := range map[string][]string{
-		"chmod":              {"path=/first/f", "keeps no modes", "without effect"},
-		"chown":              {"path=/first/f", "keeps no owners", "without effect"},
-		"utimes":             {"path=/first/f", "keeps no times", "without effect"},
 		"symlink":            {"path=/first/soft", "no symbolic links", "EOPNOTSUPP"},
 		"link":               {"path=/first/hard", "no hard links", "EPERM"},
 		"mknod":              {"path=/first/pipe", "pipes", "EPERM"},

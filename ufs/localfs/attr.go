@@ -45,10 +45,12 @@ func (s *Store) describeAt(t *tree, p place, path string, flags int) (ufs.Info, 
 		return ufs.Info{}, err
 	}
 	info, ok := s.info(path, a)
-	if err != nil || !ok {
+	followed := err == nil && ok
+	if !followed {
 		info = ufs.Info{Path: path, Type: ufs.File, MTime: own.mtime, Tag: own.tag()}
 	}
 	info.Attr = own.attr()
+	info.Attr.Followed = followed
 	info.Attr.Link, err = readlink(p.dir, p.name)
 	return info, err
 }

@@ -82,7 +82,7 @@ func (l *listing) dir(dir string) error {
 		return errNotDir
 	}
 	if slices.Contains(l.above, a.identity) {
-		return backend.LeaveOut(&l.opts, dir, errs.E(errs.Unsupported, op, s.uri(dir), errors.New("it leads back to a directory above it")))
+		return l.leadsBack(dir)
 	}
 	l.above = append(l.above, a.identity)
 	defer func() { l.above = l.above[:len(l.above)-1] }()
@@ -139,10 +139,29 @@ func (l *listing) entry(f *os.File, dir string, n name) error {
 	if !ok || (info.Type == ufs.Dir) != isDir {
 		return nil // replaced since its name was read
 	}
+	if n.link && isDir && l.isAbove(path, a.identity) {
+		return l.leadsBack(path)
+	}
 	if err := (place{int(f.Fd()), base}).addACLs(info.Attr, isDir); err != nil {
 		return l.goOn(path, l.store.fail("list", path, err))
 	}
 	return l.emit(info)
+}
+
+// isAbove reports whether a directory is on the way to path.
+func (l *listing) isAbove(path string, dir identity) bool {
+	for path != "" {
+		path, _ = ufs.Split(path)
+		if a, err := l.tree.stat(path, 0); err == nil && a.identity == dir {
+			return true
+		}
+	}
+	return false
+}
+
+// leadsBack leaves out a name below which a walk would never end.
+func (l *listing) leadsBack(path string) error {
+	return backend.LeaveOut(&l.opts, path, errs.E(errs.Unsupported, "list", l.store.uri(path), errors.New("it leads back to a directory above it")))
 }
 
 // link yields a symbolic link as Stat shows it.

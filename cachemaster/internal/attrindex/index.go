@@ -1,10 +1,12 @@
 // Package attrindex owns the attribute index of a bucket: one object at its root with the links, modes,
 // owners and times that listings do not tell. Write-back adds to it, and the namespace shows it. The leader
 // has all of it in memory (index.go), and reads and writes it whole (store.go). An object's own metadata
-// can stand in for its line (metadata.go).
+// can stand in for its line (metadata.go). Bindings of other prefixes of the bucket have indexes of their
+// own, which are read too (others.go). Under write-through, Raft has the lines that are not saved yet (log.go).
 //
 // Invariants:
-//   - A line holds only for the object with its tag.
+//   - A line holds only for the object with its tag. But a private file stays private in every version.
+//   - Of the lines that several indexes have for a name, the latest holds.
 //   - No line has a set-ID bit, or makes a device.
 //   - The object is replaced only in the version that was read, so several clusters can share it.
 package attrindex
@@ -13,6 +15,7 @@ import (
 	"context"
 	"maps"
 	"reflect"
+	"slices"
 	"strings"
 	"sync"
 	"syscall"
@@ -27,7 +30,7 @@ import (
 )
 
 // Name is that of the object, at the root of its under-store.
-const Name = ".millrace-manifest.index.jsonl.gz"
+const Name = ufs.IndexName
 
 const (
 	// maxBytes bounds the memory of an index, in which a line takes lineBytes beside its texts.
@@ -40,6 +43,8 @@ const (
 // Index is safe for concurrent use. Its lines are never changed in place.
 type Index struct {
 	open Opener
+	name string              // of the object, in the store that open returns
+	only string              // the lines whose paths begin otherwise are not read
 	io   *semaphore.Weighted // held while the object is read or written
 
 	mu       sync.RWMutex
@@ -48,6 +53,8 @@ type Index struct {
 	stored   ufs.Info                    // the object; the zero value if there is none
 	checked  time.Time                   // when it was last looked up; zero before that
 	unusable error                       // why that version cannot be read
+
+	others others
 }
 
 // Opener returns the under-store, until release is called.
@@ -55,11 +62,21 @@ type Opener func(context.Context) (_ ufs.Store, release func(), _ error)
 
 // New returns an index that is not read yet.
 func New(open Opener) *Index {
-	return &Index{open: open, io: semaphore.NewWeighted(1), changes: make(map[fsm.Path]*manifest.Line)}
+	return &Index{open: open, name: Name, io: semaphore.NewWeighted(1), changes: make(map[fsm.Path]*manifest.Line)}
 }
 
 // Get returns the line of a key, which ends in a slash for a directory; nil if it has none.
 func (x *Index) Get(key string) *manifest.Line {
+	latest := x.own(key)
+	for other, there := range x.others.covering(key) {
+		if l := other.own(there); l != nil && (latest == nil || l.ChangedNs > latest.ChangedNs) {
+			latest = l
+		}
+	}
+	return latest
+}
+
+func (x *Index) own(key string) *manifest.Line {
 	x.mu.RLock()
 	defer x.mu.RUnlock()
 	l, _ := x.lines.Get(fsm.Path(key))
@@ -67,13 +84,17 @@ func (x *Index) Get(key string) *manifest.Line {
 }
 
 // HasLinks reports whether there may be some below a directory. It is false for nil.
-func (x *Index) HasLinks(dir string) (has bool) {
+func (x *Index) HasLinks(dir string) bool {
 	if x == nil {
 		return false
 	}
+	prefix := ufs.Join(dir, "")
+	return x.hasLinks(prefix) || x.others.hasLinks(prefix)
+}
+
+func (x *Index) hasLinks(prefix string) (has bool) {
 	x.mu.RLock()
 	defer x.mu.RUnlock()
-	prefix := ufs.Join(dir, "")
 	x.lines.Ascend(fsm.Path(prefix), func(p fsm.Path, l *manifest.Line) bool {
 		below := strings.HasPrefix(string(p), prefix)
 		has = below && l.Link != ""
@@ -84,13 +105,18 @@ func (x *Index) HasLinks(dir string) (has bool) {
 
 // State says when the object was last looked up, and whether there are no lines.
 func (x *Index) State() (checked time.Time, empty bool) {
+	empty = x.others.isEmpty()
 	x.mu.RLock()
 	defer x.mu.RUnlock()
-	return x.checked, x.lines.Len() == 0
+	return x.checked, x.lines.Len() == 0 && empty
 }
 
 // Unsaved reports whether Save has something to do.
 func (x *Index) Unsaved() bool {
+	return x.isChanged() || slices.ContainsFunc(x.others.all(), func(o *other) bool { return o.isChanged() })
+}
+
+func (x *Index) isChanged() bool {
 	x.mu.RLock()
 	defer x.mu.RUnlock()
 	return len(x.changes) > 0
@@ -102,16 +128,18 @@ func (x *Index) Set(l *manifest.Line) {
 	if l.Type != "" && (l.Check() != nil || !admit(l)) {
 		l.Type = ""
 	}
+	if l.Type == "" {
+		l = x.others.remove(l)
+	}
+	x.set(l)
+}
+
+func (x *Index) set(l *manifest.Line) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	if x.lines.apply(l) || x.checked.IsZero() && l.Type == "" {
 		x.changes[l.Path] = l
 	}
-}
-
-// Remove takes the line from a key, unless that is later than a time.
-func (x *Index) Remove(key string, changedNs int64) {
-	x.Set(&manifest.Line{Path: fsm.Path(key), ChangedNs: changedNs})
 }
 
 // admit takes from a line what would give rights, and reports whether the rest can be shown.

@@ -50,7 +50,7 @@ func (x *Index) Refresh(ctx context.Context) (changed []string, _ error) {
 		})
 		return nil
 	})
-	return changed, errs.Wrap(err, "read the attribute index", Name)
+	return changed, errs.Wrap(err, "read the attribute index", x.name)
 }
 
 func (x *Index) withStore(ctx context.Context, use func(ufs.Store) error) error {
@@ -66,10 +66,12 @@ func (x *Index) withStore(ctx context.Context, use func(ufs.Store) error) error 
 	return use(store)
 }
 
-// Find returns the object in an under-store; the zero value if there is none.
-func Find(ctx context.Context, store ufs.Store) (info ufs.Info, err error) {
+// Find returns the object at the root of an under-store; the zero value if there is none.
+func Find(ctx context.Context, store ufs.Store) (ufs.Info, error) { return find(ctx, store, Name) }
+
+func find(ctx context.Context, store ufs.Store, name string) (info ufs.Info, err error) {
 	if w, ok := ufs.As[ufs.Writer](store); ok {
-		info, _, err = w.Current(ctx, Name)
+		info, _, err = w.Current(ctx, name)
 	}
 	if kind := errs.KindOf(err); kind == errs.NotFound || kind == errs.IsDir {
 		return ufs.Info{}, nil
@@ -101,7 +103,7 @@ func (x *Index) read(ctx context.Context, store ufs.Store) (replaced bool, _ err
 
 // fetch returns the object, and its lines unless they were read before.
 func (x *Index) fetch(ctx context.Context, store ufs.Store) (ufs.Info, *table, error) {
-	info, err := Find(ctx, store)
+	info, err := find(ctx, store, x.name)
 	if errors.Is(err, errs.Permission) && x.stored.Type == 0 { // some credentials may not ask for what is missing
 		err = nil
 	}
@@ -110,7 +112,7 @@ func (x *Index) fetch(ctx context.Context, store ufs.Store) (ufs.Info, *table, e
 	} else if info.Size == 0 {
 		return info, &table{}, nil
 	}
-	lines, err := readLines(ctx, store, info)
+	lines, err := readLines(ctx, store, info, x.only)
 	return info, lines, err
 }
 
@@ -128,7 +130,7 @@ func readObject(ctx context.Context, store ufs.Store, info ufs.Info) ([]byte, er
 	return data, cmp.Or(err, body.Close())
 }
 
-func readLines(ctx context.Context, store ufs.Store, info ufs.Info) (*table, error) {
+func readLines(ctx context.Context, store ufs.Store, info ufs.Info, only string) (*table, error) {
 	if info.Size > maxBytes {
 		return nil, errTooLarge
 	}
@@ -138,7 +140,7 @@ func readLines(ctx context.Context, store ufs.Store, info ufs.Info) (*table, err
 	}
 	lines := &table{}
 	err = manifest.Scan(bytes.NewReader(data), &manifest.Head{}, func(l *manifest.Line) bool {
-		if admit(l) {
+		if strings.HasPrefix(string(l.Path), only) && admit(l) {
 			lines.apply(l)
 		}
 		return lines.bytes <= maxBytes
@@ -152,14 +154,22 @@ func readLines(ctx context.Context, store ufs.Store, info ufs.Info) (*table, err
 	return lines, err
 }
 
-// Save returns when the object has the changes that were made before the call.
+// Save returns when the objects have the changes that were made before the call.
 func (x *Index) Save(ctx context.Context) error {
-	if !x.Unsaved() {
+	err := x.save(ctx)
+	for _, o := range x.others.all() {
+		err = cmp.Or(err, o.save(ctx))
+	}
+	return err
+}
+
+func (x *Index) save(ctx context.Context) error {
+	if !x.isChanged() {
 		return nil
 	}
 	err := x.withStore(ctx, func(store ufs.Store) (err error) {
 		for range maxRaces {
-			if _, err = x.read(ctx, store); err == nil && x.Unsaved() {
+			if _, err = x.read(ctx, store); err == nil && x.isChanged() {
 				err = x.write(ctx, store)
 			}
 			if !errors.Is(err, errs.Stale) && !errors.Is(err, errs.NotFound) {
@@ -168,7 +178,7 @@ func (x *Index) Save(ctx context.Context) error {
 		}
 		return err
 	})
-	return errs.Wrap(err, "write the attribute index", Name)
+	return errs.Wrap(err, "write the attribute index", x.name)
 }
 
 // write removes the object if no line is left.
@@ -184,7 +194,7 @@ func (x *Index) write(ctx context.Context, store ufs.Store) (err error) {
 		err = errTooLarge
 	case lines.Len() > 0:
 		data := encode(lines.Values())
-		stored, err = w.Put(ctx, ufs.Draft{Path: Name, ID: rand.Text()}, x.stored.Tag, bytes.NewReader(data), int64(len(data)))
+		stored, err = w.Put(ctx, ufs.Draft{Path: x.name, ID: rand.Text()}, x.stored.Tag, bytes.NewReader(data), int64(len(data)))
 	case x.stored.Tag != ufs.Absent:
 		err = w.Remove(ctx, x.stored, false)
 	}

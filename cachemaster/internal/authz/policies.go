@@ -65,14 +65,15 @@ func policies() map[string]policy {
 		api.NamespaceService_Expire_FullMethodName: reading,
 		api.NamespaceService_Free_FullMethodName:   loading,
 
-		api.WriteService_Committed_FullMethodName:    workers,
-		api.WriteService_AwaitHolders_FullMethodName: workers,
-		api.WriteService_OpenWrite_FullMethodName:    {needs: writes},
-		api.WriteService_Unreserve_FullMethodName:    {needs: writes},
-		api.WriteService_Edit_FullMethodName:         {needs: edits, audited: true},
-		api.WriteService_RemoveFiles_FullMethodName:  {needs: removesFiles, audited: true},
-		api.WriteService_Forward_FullMethodName:      {needs: forwards, audited: true},
-		api.WriteService_Xattrs_FullMethodName:       reading,
+		api.WriteService_Committed_FullMethodName:      workers,
+		api.WriteService_AwaitHolders_FullMethodName:   workers,
+		api.WriteService_KeepAttributes_FullMethodName: workers,
+		api.WriteService_OpenWrite_FullMethodName:      {needs: writes},
+		api.WriteService_Unreserve_FullMethodName:      {needs: writes},
+		api.WriteService_Edit_FullMethodName:           {needs: edits, audited: true},
+		api.WriteService_RemoveFiles_FullMethodName:    {needs: removesFiles, audited: true},
+		api.WriteService_Forward_FullMethodName:        {needs: forwards, audited: true},
+		api.WriteService_Xattrs_FullMethodName:         reading,
 
 		// Whoever binds an under-store can read all that the workers' keys can.
 		api.UFSService_AddUFS_FullMethodName:    operating,

@@ -29,6 +29,9 @@ func (c *Copy) edit(ctx context.Context, key string, r edit.Request) error {
 }
 
 func (c *Copy) editAt(ctx context.Context, p string, r edit.Request) error {
+	if !keepsAttr(c.to) { // the manifest has them
+		r.Attr = attr.Change{}
+	}
 	r.ID, r.Path = rand.Text(), p
 	return c.retry(ctx, func() error {
 		_, err := c.Modes.Edit(c.asUser(ctx), r, func(edit.Found) error { return nil })

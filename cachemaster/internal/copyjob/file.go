@@ -35,6 +35,9 @@ func (c *Copy) entryOf(n *node) loadjob.FileEntry {
 
 // authorize refuses a file that modes close to the job on either side, and else decides its attributes.
 func (c *Copy) authorize(ctx context.Context, f *File) (err error) {
+	if err := ufs.CheckNotIndex(c.to.URI, f.source.key); err != nil {
+		return err
+	}
 	if f.source.stored.closed {
 		return access.ErrUnreadable
 	}

@@ -93,9 +93,12 @@ func (c *Copy) skip(n *node) error {
 	return fmt.Errorf("more than %d names are left out", maxKeys)
 }
 
-// mayPrune reports whether a name of the target goes if the source lacks it.
+// mayPrune reports whether a name of the target goes if the source lacks it. What a filter leaves out stays.
 func (c *Copy) mayPrune(n *node) bool {
-	return !c.skipped.covers(n.key) && (c.job.Options.TakesName(c.source.path(n.key)) || n.isDir() && c.blocked.covers(n.key))
+	if n.isDir() { // which goes only if it is empty in the end
+		return !c.skipped.covers(n.key) && (c.job.Options.TakesName(c.source.path(n.key)) || c.blocked.covers(n.key))
+	}
+	return !c.skipped.covers(n.key) && c.takes(n)
 }
 
 // extras yields what only the target has now. It fails if the source is not listed completely.

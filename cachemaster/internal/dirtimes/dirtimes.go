@@ -102,7 +102,11 @@ func (d *Times) ModTime(f *namespace.File) (time.Time, error) {
 	if err != nil {
 		return time.Time{}, errs.E(errs.Unavailable, "read the time of", f.Path, err)
 	}
-	if changed := time.Unix(0, t); t != 0 && changed.After(f.Info.MTime) {
+	since := f.Info.MTime
+	if a := f.Info.Attr; a != nil && !a.CTime.IsZero() { // the time was set then
+		since = a.CTime
+	}
+	if changed := time.Unix(0, t); t != 0 && changed.After(since) {
 		return changed, nil
 	}
 	return f.Info.MTime, nil

@@ -120,9 +120,9 @@ func (c *Checker) settable(mode *uint32, gid uint32) *uint32 {
 }
 
 // getsOwner reports whether something new needs one. A plain object among others stays plain: an owner
-// would keep it in the masters' tree for good.
+// would keep it in the masters' tree or in the attribute index for good.
 func getsOwner(at place, a attr.Change) bool {
-	return namespace.IsFileSystem(at.mount) || at.mount.Back != nil && (at.dir.attr != nil || setsRights(a))
+	return namespace.IsFileSystem(at.mount) || setsRights(a) || at.mount.Back != nil && at.dir.attr != nil
 }
 
 // owned returns the attributes of something that the account makes.

@@ -1,11 +1,15 @@
 package mounts
 
 import (
+	"context"
 	"fmt"
+	"maps"
 	"slices"
 	"strconv"
+	"time"
 
 	"millrace/cachemaster/fsm"
+	"millrace/cachemaster/internal/await"
 	"millrace/cachemaster/internal/members"
 	"millrace/internal/text"
 	"millrace/ufs"
@@ -44,7 +48,7 @@ func (s *Service) chooseCopies(c *fsm.AddUFS) (warnings []string) {
 		c.Options[ufs.OptionCopies] = strconv.Itoa(ufs.MaxCopies)
 		return nil
 	}
-	c.Options[ufs.OptionCopies] = strconv.Itoa(n)
+	c.Options[ufs.OptionCopies], c.CopiesGrow = strconv.Itoa(n), true
 	risk := "files are lost with their disk"
 	if writesBack(c.Options) {
 		risk = "what is not uploaded yet is lost with its disk"
@@ -52,8 +56,47 @@ func (s *Service) chooseCopies(c *fsm.AddUFS) (warnings []string) {
 	if n > 1 {
 		risk = "writes wait while one of them is down"
 	}
-	return []string{fmt.Sprintf("it has copies=%d, since the workers are in %s: %s; with more of them, run `millrace ufs set %s copies=3`",
-		n, domainsText(n), risk, c.Path)}
+	return []string{fmt.Sprintf("it has copies=%d, since the workers are in %s: %s; the number grows to 3 when more join",
+		n, domainsText(n), risk)}
+}
+
+// GrowCopies raises the copies that nobody has set to the number of failure domains, until ctx ends. This master leads.
+func (s *Service) GrowCopies(ctx context.Context) {
+	for await.Sleep(ctx, s.Clock, time.Second) == nil {
+		for _, m := range s.Raft.State().Mounts {
+			if m.CopiesGrow {
+				s.growCopies(ctx, m)
+			}
+		}
+	}
+}
+
+// leastFree is the space that a domain needs in order to count. Writes would fail for a replica that it cannot take.
+const leastFree = 256 << 20
+
+func (s *Service) growCopies(ctx context.Context, m fsm.Mount) {
+	has, _ := ufs.ParseCopies(m.Options) // it was checked when it was set
+	if s.domains() <= has {
+		return
+	}
+	n := 0
+	for _, free := range s.FreeByDomain(ctx) {
+		if free >= leastFree && n < ufs.MaxCopies {
+			n++
+		}
+	}
+	if n <= has {
+		return
+	}
+	options := maps.Clone(m.Options)
+	options[ufs.OptionCopies] = strconv.Itoa(n)
+	_, err := s.Raft.Apply(ctx, fsm.Command{SetUFS: &fsm.SetUFS{
+		Path: m.Path, Was: m.Changed, Options: options, Freshness: m.Freshness, TTLMillis: m.TTLMillis,
+		Back: s.treeOver(options), CopiesGrow: n < ufs.MaxCopies,
+	}})
+	if err == nil { // or it is tried again
+		s.Log.InfoContext(ctx, "more hosts have joined, so files get more replicas", "path", string(m.Path), "copies", n)
+	}
 }
 
 // warnOfCopies says if the cluster cannot keep as many copies as an under-store is to have.

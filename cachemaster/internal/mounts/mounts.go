@@ -45,7 +45,9 @@ type Deps struct {
 	Stores  *namespace.Stores
 	Watch   *ufs.Watch
 	Members *members.Table
-	Workers *members.Pool
+	// FreeByDomain returns the free bytes for replicas in each failure domain.
+	FreeByDomain func(context.Context) []int64
+	Workers      *members.Pool
 	// Invalidate returns when mounts and gateways have dropped what they know of a tree.
 	Invalidate func(ctx context.Context, tree string)
 	// Flush returns when an under-store with write-back has all that was committed, or says why not.
@@ -190,7 +192,7 @@ func (s *Service) RemoveUFS(ctx context.Context, r *api.RemoveUFSRequest) (*api.
 	mounts := s.Raft.State().Mounts
 	c := fsm.Command{Key: r.GetIdempotencyKey(), RemoveUFS: &fsm.RemoveUFS{Path: fsm.Path(p)}}
 	i := slices.IndexFunc(mounts, func(m fsm.Mount) bool { return string(m.Path) == p })
-	if i >= 0 && mounts[i].Back != nil {
+	if i >= 0 {
 		if err := s.Flush(ctx, mounts[i]); err != nil {
 			return nil, errs.Wrap(err, "remove under-store", p)
 		}

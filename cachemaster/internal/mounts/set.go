@@ -62,8 +62,9 @@ func (s *Service) setUFS(ctx context.Context, p string, changes map[string]strin
 		if err != nil {
 			return nil, nil, err
 		}
+		next.CopiesGrow = old.CopiesGrow && changes[ufs.OptionCopies] == ""
 		ofCopies := s.chooseCopies(next)
-		if maps.Equal(next.Options, old.Options) {
+		if maps.Equal(next.Options, old.Options) && next.CopiesGrow == old.CopiesGrow {
 			return &old, nil, nil
 		}
 		store, err := s.tryOptions(ctx, old, next)
@@ -76,10 +77,10 @@ func (s *Service) setUFS(ctx context.Context, p string, changes map[string]strin
 			}
 		}
 		var result fsm.Result
-		if err = s.leaveWriteBack(ctx, store, old, next); err == nil {
+		if err = s.leaveWriteMode(ctx, store, old, next); err == nil {
 			result, err = s.Raft.Apply(ctx, fsm.Command{Key: key, SetUFS: &fsm.SetUFS{
 				Path: old.Path, Was: old.Changed, Options: next.Options, Freshness: next.Freshness, TTLMillis: next.TTLMillis,
-				Back: s.treeOver(next.Options), Indexed: next.Indexed,
+				Back: s.treeOver(next.Options), Indexed: next.Indexed, CopiesGrow: next.CopiesGrow,
 			}})
 		}
 		if err == nil {
@@ -117,7 +118,7 @@ func changedOptions(cfg Config, old fsm.Mount, changes map[string]string) (*fsm.
 					"%s stays %s: the names of all cached pages are made with it", key, size.Bytes(old.BlockSize))).
 					WithHint("bind the under-store again to change it, which begins with an empty cache: ufs rm, then ufs add")
 			}
-		case key == ufs.OptionCopies && value == "": // its default was chosen once, and nothing lowers it unasked
+		case key == ufs.OptionCopies && value == "": // nothing lowers it unasked
 		case value == "":
 			delete(options, key)
 		default:

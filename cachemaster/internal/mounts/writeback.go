@@ -39,13 +39,13 @@ func (s *Service) treeOver(options map[string]string) *fsm.Native {
 	return s.newTree()
 }
 
-// leaveWriteBack comes before other options take effect.
-func (s *Service) leaveWriteBack(ctx context.Context, store ufs.Store, old fsm.Mount, next *fsm.AddUFS) error {
-	if old.Back == nil || writesBack(next.Options) || old.Options[ufs.OptionWrite] == next.Options[ufs.OptionWrite] {
+// leaveWriteMode comes before other options take effect. It has the under-store get what is pending.
+func (s *Service) leaveWriteMode(ctx context.Context, store ufs.Store, old fsm.Mount, next *fsm.AddUFS) error {
+	if writesBack(next.Options) || old.Options[ufs.OptionWrite] == next.Options[ufs.OptionWrite] {
 		return nil
 	}
 	err := s.Flush(ctx, old)
-	if err == nil {
+	if err == nil && old.Back != nil {
 		next.Indexed, err = s.findIndex(ctx, store, next)
 	}
 	return errs.Wrap(err, opSetUFS, string(old.Path))
@@ -68,11 +68,8 @@ func (s *Service) findIndex(ctx context.Context, store ufs.Store, c *fsm.AddUFS)
 }
 
 func warnOfLeaving(old fsm.Mount, next *fsm.AddUFS) []string {
-	if !writesBack(old.Options) || writesBack(next.Options) {
+	if !writesBack(old.Options) || writesBack(next.Options) || next.Indexed {
 		return nil
-	}
-	if next.Indexed {
-		return []string{fmt.Sprintf("without write=back, the modes, owners, times and links in %s stay as they are, and a file that is written again loses them", old.Path)}
 	}
 	return []string{fmt.Sprintf("without write=back, %s shows only the modes, owners, times and links that its under-store keeps", old.Path)}
 }
@@ -81,6 +78,7 @@ func warnOfLeaving(old fsm.Mount, next *fsm.AddUFS) []string {
 func (s *Service) Uncover(ctx context.Context, m fsm.Mount) error {
 	result, err := s.Raft.Apply(ctx, fsm.Command{SetUFS: &fsm.SetUFS{
 		Path: m.Path, Was: m.Changed, Options: m.Options, Freshness: m.Freshness, TTLMillis: m.TTLMillis, Uncover: true,
+		CopiesGrow: m.CopiesGrow,
 	}})
 	if err == nil {
 		s.invalidateTraits(ctx, m, *result.Mount)

@@ -191,7 +191,7 @@ func (s *survey) checkNew(key string) error {
 	case kind.MaxKey > 0 && len(ufs.Join(prefix, key)) > kind.MaxKey:
 		return errs.Errorf(errs.Invalid, "its key is too long: the under-store takes up to %d bytes", kind.MaxKey)
 	default:
-		return cmp.Or(kind.CheckName(key), ufs.CheckChange(true, strings.TrimSuffix(key, "/")))
+		return cmp.Or(kind.CheckName(key), ufs.CheckNotIndex(s.mount.URI, key), ufs.CheckChange(true, strings.TrimSuffix(key, "/")))
 	}
 }
 

@@ -39,7 +39,7 @@ func followed(t *tree.Tx, n tree.Inode, p string) ufs.Info {
 	}
 	own := info.Attr
 	info = infoOf(target, p)
-	own.Inode, info.Attr = info.Attr.Inode, own // readers hold the target
+	own.Inode, own.Followed, info.Attr = info.Attr.Inode, true, own // readers hold the target
 	return info
 }
 

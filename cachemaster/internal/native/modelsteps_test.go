@@ -422,7 +422,17 @@ func (m *model) someCheck() {
 func (m *model) someFlush() {
 	dir, began := pick(m, []string{"", m.somePath()}), time.Now()
 	m.logf("flush %q", dir)
-	reply := m.flushOnce(dir, 0)
+	var reply *api.FlushReply
+	err := m.call(func(l *leader) (err error) {
+		reply, err = l.Flush(l.ctx, &api.FlushRequest{Path: []byte("/" + dir)})
+		return err
+	})
+	if errors.Is(err, errs.NotFound) { // so nothing may be there, or be left to do
+		m.require(m.blind || !slices.ContainsFunc([]uint32{syscall.S_IFREG, syscall.S_IFDIR}, func(kind uint32) bool { return slices.Contains(m.paths("", kind), dir) }),
+			"a flush of %q finds nothing", dir)
+		return
+	}
+	m.require(err == nil, "flush: %v", err)
 	for !reply.GetDone() && m.chance(0.6) {
 		pick(m, []action{m.rename, m.overwrite, m.unlink, m.putFile})()
 	}

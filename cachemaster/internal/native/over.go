@@ -69,6 +69,9 @@ func (s *Service) changeOver(ctx context.Context, o over) (*api.TreeResult, erro
 		if err != nil || result.GetExpired() {
 			return result, err
 		} else if !result.GetOutdated() {
+			if o.op.GetUnlink() != nil || o.op.GetRename() != nil {
+				s.removed.Add(asked[0], struct{}{})
+			}
 			return result, s.publish(ctx, &o, result, implied)
 		}
 	}
@@ -129,7 +132,7 @@ func (s *Service) checkPlace(o *over, p string) error {
 	case at.Mount.ID != o.mount.ID:
 		return errOtherVolume
 	}
-	return nil
+	return ufs.CheckNotIndex(o.mount.URI, p)
 }
 
 // check refuses an operation for reasons that the tree cannot know.

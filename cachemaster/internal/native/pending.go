@@ -4,16 +4,19 @@ import (
 	"cmp"
 	"context"
 	"encoding/binary"
+	"errors"
 	"slices"
 	"time"
 
 	"millrace/api"
 	"millrace/cachemaster/fsm"
 	"millrace/cachemaster/internal/authz"
+	"millrace/cachemaster/internal/members"
 	"millrace/cachemaster/namespace"
 	"millrace/cachemaster/tree"
 	"millrace/cachemaster/writeback"
 	"millrace/internal/access"
+	"millrace/internal/changes"
 	"millrace/internal/errs"
 	"millrace/internal/nspath"
 	"millrace/internal/rpcerr"
@@ -86,6 +89,8 @@ func (s *Server) Flush(ctx context.Context, r *api.FlushRequest) (*api.FlushRepl
 	places, err := s.places(ctx, string(r.GetPath()))
 	if err == nil && r.GetResume() {
 		err = s.resume(ctx, places)
+	} else if err == nil && r.GetMark() == 0 {
+		err = s.checkFlushed(ctx, string(r.GetPath()))
 	}
 	if err != nil {
 		return nil, err
@@ -105,10 +110,47 @@ func (s *Server) Flush(ctx context.Context, r *api.FlushRequest) (*api.FlushRepl
 		reply.Keys, reply.Bytes = reply.GetKeys()+b.GetKeys(), reply.GetBytes()+b.GetBytes()
 		reply.Cause = cmp.Or(reply.GetCause(), aboutOthers(ctx, asked.Mount, b.GetCause()))
 	}
+	if !reply.GetDone() {
+		reply.IdleMs = s.uploadsIdle()
+	}
 	if len(reply.GetFailed()) > writeback.MaxFailed {
 		reply.Failed, reply.MoreFailed = reply.GetFailed()[:writeback.MaxFailed], true
 	}
 	return reply, err
+}
+
+// uploadsIdle returns for how many milliseconds no upload of a live worker has made progress.
+func (s *Service) uploadsIdle() int64 {
+	idle := time.Hour.Milliseconds()
+	for _, w := range s.Members.Workers() {
+		if state := w.GetState(); state == members.Live || state == members.Draining {
+			idle = min(idle, w.GetWrites().GetIdleMs())
+		}
+	}
+	return idle
+}
+
+// checkFlushed refuses a path that is missing and was not removed: it is mistyped, and the results are elsewhere.
+func (s *Service) checkFlushed(ctx context.Context, p string) error {
+	at, _ := s.Namespace.PlaceOf(p)
+	writesBack := slices.ContainsFunc(s.Raft.State().Mounts, func(m fsm.Mount) bool { return m.Back != nil })
+	if !writesBack || at.Mount.Back == nil && ufs.Writable(at.Mount.Options) {
+		return nil
+	}
+	for up := range changes.Upward(p) {
+		if s.removed.Contains(up) {
+			return nil
+		}
+	}
+	soon, cancel := context.WithTimeout(ctx, time.Second) // what is pending is in the tree, which answers at once
+	defer cancel()
+	if _, err := s.Namespace.Stat(soon, p, false); !errors.Is(err, errs.NotFound) || s.Modes.For(ctx).Reach(soon, p) != nil {
+		return nil
+	}
+	if at.Mount.Back != nil && s.Uploader.HasPending(at.Mount, at.Path) { // as a removal under an earlier leader
+		return nil
+	}
+	return errs.Errorf(errs.NotFound, "it does not exist, and no removal of it is pending").WithHint("check the path; to flush everything, name none")
 }
 
 func (s *Service) resume(ctx context.Context, places []namespace.Place) error {
@@ -196,20 +238,25 @@ func (s *Service) flush(ctx context.Context, m fsm.Mount, p string, counts func(
 	return err
 }
 
-// FlushAll is flush for a whole under-store, and for a limited time.
+// FlushAll is flush for a whole under-store of any kind, with its attribute index, and for a limited time.
 func (s *Service) FlushAll(ctx context.Context, m fsm.Mount) error {
 	soon, cancel := context.WithTimeout(ctx, flushTimeout)
 	defer cancel()
-	err := s.flush(soon, m, "", func(*api.PendingKey) bool { return true })
-	if b := s.Uploader.Backlog(m); err != nil && soon.Err() != nil && ctx.Err() == nil {
-		return errs.Errorf(errs.NotEmpty, "%d changes with %v are not uploaded yet: %s", b.GetKeys(), size.Bytes(b.GetBytes()), cmp.Or(b.GetCause(), "that takes longer")).
-			WithHint("`millrace flush` waits for them, and `millrace pending --discard --all` gives them up")
-	} else if x := s.Namespace.Index(m); x != nil && err == nil {
+	if m.Back != nil {
+		err := s.flush(soon, m, "", func(*api.PendingKey) bool { return true })
+		if b := s.Uploader.Backlog(m); err != nil && soon.Err() != nil && ctx.Err() == nil {
+			return errs.Errorf(errs.NotEmpty, "%d changes with %v are not uploaded yet: %s", b.GetKeys(), size.Bytes(b.GetBytes()), cmp.Or(b.GetCause(), "that takes longer")).
+				WithHint("`millrace flush` waits for them, and `millrace pending --discard --all` gives them up")
+		} else if err != nil {
+			return err
+		}
+	}
+	if x := s.Namespace.Index(m); x != nil && ufs.Writable(m.Options) {
 		if err := x.Save(soon); err != nil {
 			return &rpcerr.Outside{Err: errs.Errorf(errs.Busy, "links and modes would be lost: %s", err.Error()).WithHint("the option index=off gives them up")}
 		}
 	}
-	return err
+	return nil
 }
 
 // writeThrough follows a change in a tree whose under-store has write=through by now.

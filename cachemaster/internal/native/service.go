@@ -5,6 +5,7 @@ import (
 	"log/slog"
 	"time"
 
+	lru "github.com/hashicorp/golang-lru/v2"
 	"golang.org/x/sync/semaphore"
 	"google.golang.org/protobuf/proto"
 
@@ -81,6 +82,9 @@ type Deps struct {
 	Log             *slog.Logger
 }
 
+// maxRemoved bounds Service.removed.
+const maxRemoved = 16 << 10
+
 // Service changes the trees. It is safe for concurrent use.
 type Service struct {
 	Deps
@@ -96,11 +100,14 @@ type Service struct {
 	// renaming is held while an under-store renames a directory below its tree.
 	renaming *semaphore.Weighted
 	waiters  lockWaiters
+	// removed has the paths that were removed or renamed last under write-back; see checkFlushed.
+	removed *lru.Cache[string, struct{}]
 }
 
 // New makes a service, and starts nothing.
 func New(d Deps) *Service {
 	s := &Service{Deps: d, waiters: newLockWaiters(), renaming: semaphore.NewWeighted(1)}
+	s.removed, _ = lru.New[string, struct{}](maxRemoved) // the size is positive
 	s.Upkeep, s.Uploader = s.newKeeper(), s.newUploader()
 	return s
 }

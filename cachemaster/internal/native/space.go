@@ -49,7 +49,7 @@ func (s *Server) Space(ctx context.Context, r *api.TreeSpaceRequest) (*api.TreeS
 	if err != nil {
 		return nil, err
 	}
-	free := s.freeByDomain(ctx)
+	free := s.FreeByDomain(ctx)
 	if len(free) == 0 {
 		return nil, errs.Errorf(errs.Unavailable, "the free space is not known: no worker that takes replicas answers").WithHint("see `millrace doctor`")
 	}
@@ -78,8 +78,8 @@ func writable(free []int64, copies int) int64 {
 	return max(whole, free[min(ufs.Quorum(copies), len(free))-1])
 }
 
-// freeByDomain returns the free space of the failure domains that are known to take replicas, in descending order.
-func (s *Service) freeByDomain(ctx context.Context) []int64 {
+// FreeByDomain returns the free space of the failure domains that are known to take replicas, in descending order.
+func (s *Service) FreeByDomain(ctx context.Context) []int64 {
 	d := &s.disks
 	d.mu.Lock()
 	defer d.mu.Unlock()

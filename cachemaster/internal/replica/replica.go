@@ -134,7 +134,7 @@ func ofTheGroup(c fsm.Command) bool {
 // deferrable reports whether the cluster can go on serving reads without a command.
 func deferrable(c fsm.Command) bool {
 	return c.AddUFS != nil || c.RemoveUFS != nil || c.SubmitJob != nil || c.DrainWorker != nil || c.ForgetWorker != nil ||
-		c.RunSchedule != nil || c.ChangeRule != nil || c.PostNotice != nil
+		c.RunSchedule != nil || c.ChangeRule != nil || c.PostNotice != nil || c.LogAttributes != nil && len(c.LogAttributes.Lines) > 0
 }
 
 // NewID draws an ID that sorts by time.

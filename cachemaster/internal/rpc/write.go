@@ -63,6 +63,25 @@ func (s *writeService) Committed(ctx context.Context, r *api.CommittedRequest) (
 	return reply, s.DirTimes.Secure(ctx, paths...)
 }
 
+// KeepAttributes implements api.WriteServiceServer.
+func (s *writeService) KeepAttributes(ctx context.Context, r *api.KeepAttributesRequest) (*api.KeepAttributesReply, error) {
+	p := string(r.GetPath())
+	if err := cmp.Or(namespace.CheckPath(p), s.Raft.Confirm(ctx)); err != nil {
+		return nil, err
+	}
+	at, _ := s.Namespace.PlaceOf(p)
+	file, change := ufs.Info{Path: at.Path, Type: ufs.File, Tag: string(r.GetTag())}, wire.ToChange(r.GetAttr())
+	if file.Tag == "" {
+		return &api.KeepAttributesReply{}, s.Namespace.KeepPrivate(ctx, at, change)
+	}
+	how := namespace.Rewritten
+	if r.GetCreated() {
+		how = namespace.Created
+	}
+	err := s.Namespace.KeepAttr(ctx, at.Mount, &file, change, how)
+	return &api.KeepAttributesReply{Attr: wire.FromAttr(file.Attr)}, err
+}
+
 // AwaitHolders implements api.WriteServiceServer. It is apart from Committed so that the other
 // files of that call do not wait.
 func (s *writeService) AwaitHolders(ctx context.Context, r *api.AwaitHoldersRequest) (*api.AwaitHoldersReply, error) {
@@ -171,7 +190,7 @@ func (s *writeService) Edit(stream editStream) error {
 // reachOf returns the paths that an edit has changed, by themselves or with all that is below them.
 func (s *writeService) reachOf(r *api.EditRequest, f *namespace.File, changed []string) (paths, trees []string) {
 	switch isDir := f != nil && f.Info.Type == ufs.Dir; {
-	case isDir && r.GetOp() == api.EditOp_EDIT_OP_SET_ATTR && modes.Closes(r.GetAttr()) && f.Info.Attr.IsKept() && f.Mount.Native == nil:
+	case isDir && r.GetOp() == api.EditOp_EDIT_OP_SET_ATTR && modes.Closes(r.GetAttr()) && f.Info.Attr != nil && f.Mount.Native == nil:
 		s.Invalidations.Written(nil, changed)
 	case isDir && r.GetOp() == api.EditOp_EDIT_OP_RENAME, r.GetDir():
 	default:

@@ -12,7 +12,6 @@ import (
 
 	"millrace/api"
 	"millrace/api/wire"
-	"millrace/cachemaster/internal/attrindex"
 	"millrace/cachemaster/internal/convert"
 	"millrace/cachemaster/internal/manifest"
 	"millrace/cachemaster/namespace"
@@ -122,12 +121,15 @@ func (w *objectWalk) walk(ctx context.Context, store ufs.Store, top ufs.Info) er
 		if err = cmp.Or(failed, err); err != nil {
 			return err
 		}
-		if rest, below := strings.CutPrefix(info.Path, ufs.Join(top.Path, "")); below && rest != "" && info.Path != attrindex.Name {
+		w.s.Namespace.Passed(w.source.Mount, top.Path, "", info.Key())
+		if rest, below := strings.CutPrefix(info.Path, ufs.Join(top.Path, "")); below && rest != "" && !w.isIndex(info.Path) {
 			failed = errs.WrapOnce(w.add(strings.Split(rest, "/"), info), "add", w.pathOf(info.Path))
 		}
 	}
 	return failed
 }
+
+func (w *objectWalk) isIndex(p string) bool { return ufs.CheckNotIndex(w.source.Mount.URI, p) != nil }
 
 func (a *attempt) pathOf(p string) string { return namespace.Absolute(string(a.source.Mount.Path), p) }
 

@@ -81,6 +81,15 @@ func (m *Masters) AwaitHolders(ctx context.Context, in *api.AwaitHoldersRequest)
 	})
 }
 
+// KeepAttributes has the leader enter the attributes of a written file in the attribute index.
+func (m *Masters) KeepAttributes(ctx context.Context, in *api.KeepAttributesRequest) (reply *api.KeepAttributesReply, err error) {
+	err = m.CallLeader(ctx, func(ctx context.Context, cc *grpc.ClientConn) (err error) {
+		reply, err = api.NewWriteServiceClient(cc).KeepAttributes(ctx, in)
+		return err
+	})
+	return reply, err
+}
+
 // CallLeader repeats an attempt, at one master after the other, until the leader has answered it or
 // ctx ends. While there is a Refusal it waits, as in an outage.
 func (m *Masters) CallLeader(ctx context.Context, attempt func(context.Context, *grpc.ClientConn) error) error {

@@ -15,6 +15,7 @@ import (
 	"errors"
 	"iter"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -47,6 +48,8 @@ var ErrStopping = errs.Errorf(errs.Unavailable, "the worker is stopping")
 type Sender struct {
 	stall   time.Duration
 	permits *admit.Semaphore
+	began   time.Time
+	busy    atomic.Int64 // until how long after that an upload has made progress, in nanoseconds
 
 	mu     sync.Mutex
 	shares map[uint64]*admit.Share // by under-store mount
@@ -54,7 +57,12 @@ type Sender struct {
 
 // New returns a sender whose files time out after stall without progress.
 func New(stall time.Duration) *Sender {
-	return &Sender{stall: stall, permits: admit.NewSemaphore(anyBytes, MaxRequests), shares: make(map[uint64]*admit.Share)}
+	return &Sender{stall: stall, began: time.Now(), permits: admit.NewSemaphore(anyBytes, MaxRequests), shares: make(map[uint64]*admit.Share)}
+}
+
+// Idle returns for how long no upload has made progress.
+func (s *Sender) Idle() time.Duration {
+	return max(time.Since(s.began)-time.Duration(s.busy.Load()), 0)
 }
 
 func (s *Sender) shareOf(mount uint64) *admit.Share {

@@ -75,7 +75,11 @@ func (t *Transfer) Advance() { t.Finishing(0) }
 
 // Finishing gives the under-store the time to work on n bytes that it has.
 func (t *Transfer) Finishing(n int64) {
-	t.stalls.Extend(t.s.stall + time.Duration(n/finishRate)*time.Second)
+	work := time.Duration(n/finishRate) * time.Second
+	t.stalls.Extend(t.s.stall + work)
+	if until := int64(time.Since(t.s.began) + work); until > t.s.busy.Load() && t.Failure() == nil {
+		t.s.busy.Store(until)
+	}
 }
 
 // Pause is for a wait that the under-store does not cause. Until resume is called, only requests

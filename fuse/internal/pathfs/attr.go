@@ -23,8 +23,17 @@ func (v version) with(c client.AttrChange, at time.Time) version {
 	if c.MTime != nil {
 		v.mtime = packtime.StampOf(*c.MTime)
 	}
+	if v.Attr == nil && c.Mode != nil { // an object, whose bucket's attribute index is going to keep it
+		v.Attr = &client.Attr{Indexed: true}
+	}
 	if a := v.Attr; a != nil {
 		v.Attr = new(*a)
+		if a.Indexed && c.Mode != nil {
+			v.Attr.Unset &^= attr.UnsetMode
+		}
+		if a.Indexed && c.UID != nil && c.GID != nil {
+			v.Attr.Unset &^= attr.UnsetUID | attr.UnsetGID
+		}
 		v.Attr.UID, v.Attr.GID, v.Attr.ATime, v.Attr.CTime = *cmp.Or(c.UID, &a.UID), *cmp.Or(c.GID, &a.GID), *cmp.Or(c.ATime, &a.ATime), at
 		v.Attr.Apply(c)
 	}

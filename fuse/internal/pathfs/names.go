@@ -11,6 +11,7 @@ import (
 	"millrace/fuse/internal/kernel"
 	"millrace/fuse/internal/locktable"
 	"millrace/fuse/internal/pathlock"
+	"millrace/internal/attr"
 	"millrace/internal/errs"
 )
 
@@ -34,12 +35,14 @@ func (w *Through) newName(dir uint64, name string) (target, gofuse.Status) {
 	return w.oldName(dir, name)
 }
 
-// firstAttr returns the attributes of what a user makes in a directory; none if the
-// under-store keeps none.
+// firstAttr returns the attributes of what a user makes in a directory. In a bucket, most things get none.
 func (w *Through) firstAttr(dir *node, user gofuse.Owner, mode fileattr.NewMode) client.AttrChange {
 	v, _ := w.table.state(dir)
 	if !v.Attr.IsKept() {
-		return client.AttrChange{}
+		if v.Strict || mode.Kind() == fileattr.TypeLink || attr.IsUsual(mode.Masked(), mode.Kind() == fileattr.TypeDir) {
+			return client.AttrChange{}
+		}
+		return mode.Attr(user)
 	}
 	if v.Attr.Mode&syscall.S_ISGID != 0 {
 		if user.Gid = v.Attr.GID; mode.Kind() == fileattr.TypeDir {

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"strings"
 	"syscall"
+	"time"
 
 	gofuse "github.com/hanwen/go-fuse/v2/fuse"
 	"golang.org/x/sys/unix"
@@ -13,6 +14,7 @@ import (
 	"millrace/fuse/internal/kernel"
 	"millrace/fuse/internal/locktable"
 	"millrace/fuse/internal/pathlock"
+	"millrace/internal/access"
 )
 
 // SetAttr implements dispatch.Changer.
@@ -29,12 +31,39 @@ func (w *Through) SetAttr(_ <-chan struct{}, in *gofuse.SetAttrIn, out *gofuse.A
 		}
 		change.MTime = nil // the truncation has set it
 	}
+	if v, _ := w.table.state(n); !v.Attr.IsKept() && !v.Strict && v.Writable {
+		change = w.forIndex(n, v, change, in.Valid&gofuse.FATTR_MTIME_NOW != 0)
+	}
 	if status := w.setAttr(n, change); status != gofuse.OK {
 		return status
 	}
 	v, _ := w.table.state(n)
 	w.fillAttr(&out.Attr, n, v)
 	return gofuse.OK
+}
+
+// forIndex returns the part of a change that the attribute index of a bucket has to keep. It leaves out what the
+// object is shown with anyway. A mode comes with the owner that it is meant for. now says that the time is the present.
+func (w *Through) forIndex(n *node, v shown, c client.AttrChange, now bool) client.AttrChange {
+	const precision = 2 * time.Second // of an object's own time
+	if v.draft != nil {
+		v.version = v.draft.shows()
+	}
+	if c.ATime = nil; now && time.Since(v.mtime.Time()).Abs() < precision {
+		c.MTime = nil
+	}
+	owner := w.Look.Owner(v.Attr)
+	owner = gofuse.Owner{Uid: *cmp.Or(c.UID, &owner.Uid), Gid: *cmp.Or(c.GID, &owner.Gid)}
+	mode := w.Look.Permissions(n.dir, v.Traits).Mode
+	mode = mode&^fileattr.PermissionBits | *cmp.Or(c.Mode, &mode)&fileattr.PermissionBits
+	switch {
+	case access.HasMode(v.Attr):
+	case w.Look.IsPlain(mode, owner):
+		c.Mode, c.UID, c.GID = nil, nil, nil
+	case cmp.Or(c.Mode, c.UID, c.GID) != nil:
+		c.Mode, c.UID, c.GID = new(mode&fileattr.PermissionBits), &owner.Uid, &owner.Gid
+	}
+	return c
 }
 
 // lockAttr locks the path of a node for a change of attributes. That of a file may end its
@@ -75,8 +104,8 @@ func (w *Through) setAttr(n *node, c client.AttrChange) gofuse.Status {
 		return gofuse.EROFS
 	case c.IsZero():
 		return gofuse.OK
-	case !v.Attr.IsKept():
-		return w.unsupportedAttr(n.path(), c, v.Strict)
+	case !v.Attr.IsKept() && v.Strict:
+		return w.unsupported("chmod, chown or utimes", n.path(), "this under-store has attributes=strict", gofuse.ENOTSUP)
 	case v.draft != nil && repeatsWALOwner(n.path(), c, v.draft.writer.Entry()):
 		return gofuse.OK
 	case v.draft == nil && n.removed.Load():
@@ -84,6 +113,9 @@ func (w *Through) setAttr(n *node, c client.AttrChange) gofuse.Status {
 		return gofuse.OK
 	}
 	p := n.path()
+	if c.MTime != nil {
+		w.touched.Remove(p)
+	}
 	var err error
 	if d := cmp.Or(v.draft, w.table.draftAt(p, false)); d != nil {
 		err = d.setAttr(c)

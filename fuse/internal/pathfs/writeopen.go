@@ -236,7 +236,7 @@ func (w *Through) create(at target, uid, flags uint32, attr client.AttrChange) (
 	dir, _ := w.table.state(at.node)
 	e := &client.Entry{Path: p, Writable: true, StrictAttr: dir.Strict}
 	if !attr.IsZero() {
-		e.Attr = &client.Attr{UID: *attr.UID, GID: *attr.GID, ATime: time.Now(), KeepsACLs: dir.Attr != nil && dir.Attr.KeepsACLs}
+		e.Attr = &client.Attr{UID: *attr.UID, GID: *attr.GID, ATime: time.Now(), KeepsACLs: dir.Attr != nil && dir.Attr.KeepsACLs, Indexed: !dir.Attr.IsKept()}
 		e.Attr.Apply(attr)
 	}
 	d := newDraft(writer, versionOf(e), fileattr.NewNumber())

@@ -43,19 +43,39 @@ func Program(thread uint32) string {
 // maxSettling bounds the pause after which a thread that has sent a request is expected to sleep.
 const maxSettling = time.Second
 
-// FcntlCommand returns the command of the fcntl(2) in which a thread waits for the caller. That takes the
-// permission to trace it.
-func FcntlCommand(ctx context.Context, thread uint32) (int, error) {
+// call returns the number and the second argument of the system call in which a thread waits for the caller. That takes
+// the permission to trace it.
+func call(ctx context.Context, thread uint32) (number, second uint64, _ error) {
 	for pause := 20 * time.Microsecond; ; pause *= 2 {
-		call, err := os.ReadFile(fmt.Sprintf("/proc/%d/syscall", thread))
+		text, err := os.ReadFile(fmt.Sprintf("/proc/%d/syscall", thread))
 		if err != nil {
-			return 0, err
+			return 0, 0, err
 		}
-		var number, fd, command uint64
-		if _, err := fmt.Sscan(string(call), &number, &fd, &command); err == nil && number == syscall.SYS_FCNTL {
-			return int(int32(command)), nil
-		} else if string(call) != "running\n" || pause > maxSettling || wait.For(ctx, pause) != nil {
-			return 0, fmt.Errorf("thread %d does not wait in fcntl", thread)
+		var first uint64
+		if _, err := fmt.Sscan(string(text), &number, &first, &second); err == nil {
+			return number, second, nil
+		} else if string(text) != "running\n" || pause > maxSettling || wait.For(ctx, pause) != nil {
+			return 0, 0, fmt.Errorf("thread %d does not wait in a system call", thread)
 		}
+	}
+}
+
+// FcntlCommand returns the command of the fcntl(2) in which a thread waits for the caller.
+func FcntlCommand(ctx context.Context, thread uint32) (int, error) {
+	number, command, err := call(ctx, thread)
+	if err == nil && number != syscall.SYS_FCNTL {
+		err = fmt.Errorf("thread %d does not wait in fcntl", thread)
+	}
+	return int(int32(command)), err
+}
+
+// ChangesByDescriptor reports whether a thread that waits for a change of attributes has named the file by a descriptor.
+func ChangesByDescriptor(ctx context.Context, thread uint32) (bool, error) {
+	number, path, err := call(ctx, thread)
+	switch number {
+	case syscall.SYS_FCHMOD, syscall.SYS_FCHOWN, syscall.SYS_FSETXATTR, syscall.SYS_FREMOVEXATTR, syscall.SYS_FTRUNCATE:
+		return true, err
+	default:
+		return number == syscall.SYS_UTIMENSAT && path == 0, err
 	}
 }

@@ -16,7 +16,11 @@ import (
 
 // SetAttr implements dispatch.Changer.
 func (t *FS) SetAttr(_ <-chan struct{}, in *gofuse.SetAttrIn, out *gofuse.AttrOut) gofuse.Status {
-	return t.setAttr(t.nodes.get(in.NodeId), in, out)
+	n := t.nodes.get(in.NodeId)
+	if in.Valid&gofuse.FATTR_FH == 0 && t.mustLookAgain(in.Pid, n) {
+		return kernel.Retry
+	}
+	return t.setAttr(n, in, out)
 }
 
 func (t *FS) setAttr(n *node, in *gofuse.SetAttrIn, out *gofuse.AttrOut) gofuse.Status {
@@ -82,6 +86,9 @@ func (n *node) setLater(c client.AttrChange) bool {
 // SetACL implements dispatch.Changer.
 func (t *FS) SetACL(in *gofuse.InHeader, c client.AttrChange) gofuse.Status {
 	n := t.nodes.get(in.NodeId)
+	if t.mustLookAgain(in.Pid, n) {
+		return kernel.Retry
+	}
 	if c.Mode != nil && *c.Mode&^0o777 != 0 { // another host may have just dropped a set-ID bit
 		e, err := t.Leader.Stat(t.Req.Life, n.inode)
 		if err != nil {

@@ -10,6 +10,7 @@ import (
 
 	"millrace/client"
 	"millrace/fuse/internal/kernel"
+	"millrace/fuse/internal/procstatus"
 	"millrace/fuse/internal/shared"
 	"millrace/internal/errs"
 	"millrace/internal/nspath"
@@ -46,6 +47,26 @@ func (t *FS) nameOf(n *node, e *client.Entry) string {
 // of a directory that was only moved, may have come by a descriptor, for which nothing is repeated.
 func (t *FS) isGone(n *node, known, fresh *client.Entry, came time.Time) bool {
 	return (known == nil || known.Dir && fresh.Inode().Links == 0) && t.wasMovedOrRemoved(n, fresh, came)
+}
+
+// mustLookAgain reports whether a thread that changes attributes has come to n by a cached name which another host has
+// moved, and is to look it up again. The kernel repeats no call by a descriptor.
+func (t *FS) mustLookAgain(pid uint32, n *node) bool {
+	came := time.Now()
+	n.mu.Lock()
+	cached := came.Before(n.named) && n.unsaved == nil
+	if n.mu.Unlock(); !cached {
+		return false
+	}
+	e, err := t.Leader.Stat(t.Req.Life, n.inode)
+	if err != nil || !t.hasLostName(n, e, came) {
+		return false // the change meets the error
+	}
+	byDescriptor, err := procstatus.ChangesByDescriptor(t.Req.Life, pid)
+	if err != nil {
+		byDescriptor = n.known() != nil
+	}
+	return !byDescriptor && t.Retries.ExpectOnce(pid, n.id, n.path())
 }
 
 // misname enters that the kernel has n at a path that it has lost. It returns that, and for how long the kernel may go by it.

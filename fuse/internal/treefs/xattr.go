@@ -11,6 +11,7 @@ import (
 
 	"millrace/client"
 	"millrace/fuse/internal/fileattr"
+	"millrace/fuse/internal/kernel"
 	"millrace/internal/errs"
 )
 
@@ -30,6 +31,9 @@ func (t *FS) RemoveXAttr(_ <-chan struct{}, in *gofuse.InHeader, name string) go
 func (t *FS) setXattr(pid uint32, n *node, name string, value []byte, want client.XattrCondition) gofuse.Status {
 	if !fileattr.IsKept(name) {
 		return gofuse.ENOTSUP
+	}
+	if t.mustLookAgain(pid, n) {
+		return kernel.Retry
 	}
 	e, err := t.Changing(pid).SetAttr(t.Req.Life, n.mount, n.inode, client.AttrChange{Xattrs: map[string][]byte{name: value}}, want)
 	if t.did(e); errs.KindOf(err) == errs.NotFound {

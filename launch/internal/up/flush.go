@@ -19,7 +19,7 @@ import (
 )
 
 const (
-	// outageTimeout is how long a flush waits while uploads fail and nothing arrives.
+	// outageTimeout is how long a flush waits while no upload makes progress.
 	outageTimeout = 20 * time.Second
 	// flushLogInterval is the time between two lines about a flush.
 	flushLogInterval = 5 * time.Second
@@ -58,7 +58,7 @@ func (u *Uploads) MarkUnflushed() error {
 		[]byte("This directory may hold changes that the under-store does not have yet. \"millrace up\" uploads them.\n"), 0o600)
 }
 
-// Flush waits until the under-stores have everything, for as long as uploads succeed.
+// Flush waits until the under-stores have everything, for as long as uploads make progress.
 func (u *Uploads) Flush(ctx context.Context, c Flusher) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -67,11 +67,13 @@ func (u *Uploads) Flush(ctx context.Context, c Flusher) error {
 	err := c.Flush(ctx, "/", client.FlushOptions{Progress: func(p client.FlushProgress) {
 		u.Waiting()
 		last := u.left.Swap(&p)
-		if last == nil || p.Cause == "" || p.Changes < last.Changes {
+		if last != nil && p.Changes < last.Changes {
 			progressed = time.Now()
+		} else if p.Cause == "" && p.Idle < time.Since(progressed) {
+			progressed = time.Now().Add(-p.Idle)
 		}
 		if time.Since(progressed) >= outageTimeout {
-			cancel(errs.Errorf(errs.Unavailable, "gave up after %v with %v", outageTimeout, p))
+			cancel(errs.Errorf(errs.Unavailable, "gave up after %v without progress, with %v", outageTimeout, p))
 		} else if time.Since(logged) >= flushLogInterval {
 			logged = time.Now()
 			u.Log.InfoContext(ctx, "waiting for uploads", "left", p.String())

@@ -44,7 +44,10 @@ func TestFinish(t *testing.T) {
 		}, nil}},
 		"an outage": {slowFlusher{600, func(int64) client.FlushProgress {
 			return client.FlushProgress{Changes: 1, Bytes: 5, Cause: "away"}
-		}, nil}, "gave up after 20s with 1 change (5 B) pending; uploads fail: away (what is pending stays in /", true},
+		}, nil}, "gave up after 20s without progress, with 1 change (5 B) pending; uploads fail: away (what is pending stays in /", true},
+		"a silent under-store": {slowFlusher{21, func(i int64) client.FlushProgress {
+			return client.FlushProgress{Changes: 1, Bytes: 5, Idle: time.Duration(i+1) * time.Second}
+		}, nil}, "gave up after 20s without progress, with 1 change (5 B) pending (what is pending stays in /", true},
 		"a refusal":  {slowFlusher{result: failed(client.PendingRefused)}, "/a is refused (what is pending stays", true},
 		"a conflict": {slowFlusher{result: failed(client.PendingConflict)}, "the under-store has both versions", false},
 	} {

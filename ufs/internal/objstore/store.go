@@ -61,8 +61,8 @@ func checkSettings(options map[string]string, prefix string) error {
 	if !ufs.ValidPath(prefix) {
 		return fmt.Errorf(`the prefix %q has an empty component, "." or ".."`, prefix)
 	}
-	if v := options[ufs.OptionAttributes]; v != "" && v != ufs.AttributesIgnore && v != ufs.AttributesStrict {
-		return fmt.Errorf("option %s: want %s or %s, not %q", ufs.OptionAttributes, ufs.AttributesIgnore, ufs.AttributesStrict, v)
+	if v := options[ufs.OptionAttributes]; v != "" && v != ufs.AttributesKeep && v != ufs.AttributesIgnore && v != ufs.AttributesStrict {
+		return fmt.Errorf("option %s: want %s, %s or %s, not %q", ufs.OptionAttributes, ufs.AttributesKeep, ufs.AttributesIgnore, ufs.AttributesStrict, v)
 	}
 	if v := options[ufs.OptionIndex]; v != "" && v != ufs.IndexOn && v != ufs.IndexOff {
 		return fmt.Errorf("option %s: want %s or %s, not %q", ufs.OptionIndex, ufs.IndexOn, ufs.IndexOff, v)
