@@ -96,7 +96,7 @@ func (w *Worker) checkMount(ctx context.Context, m *api.MountSample) error {
 	case kind == errs.NotFound || kind == errs.Stale:
 		return errs.E(errs.Unavailable, "", "", fmt.Errorf("the masters see another content than this worker: %w", err)).
 			WithHint("is the same file system mounted on this host?")
-	case own != nil && (kind == errs.Permission || kind == errs.Unsupported):
+	case own != nil && (kind == errs.Permission || errors.Is(kind, errs.Unsupported)):
 		return nil // that file alone: it is private, or archived
 	}
 	return err

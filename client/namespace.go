@@ -16,6 +16,7 @@ import (
 	"millrace/api"
 	"millrace/client/internal/leader"
 	"millrace/internal/errs"
+	"millrace/internal/ufskind"
 	"millrace/internal/longcall"
 )
 
@@ -395,6 +396,9 @@ func (c *Client) AddUFS(ctx context.Context, p, uri string, options map[string]s
 	p, err := clean("add under-store", p)
 	if err != nil {
 		return UFSMount{}, err
+	}
+	if uri, err = ufskind.Canonical(uri); err != nil {
+		return UFSMount{}, errs.Wrap(err, "add under-store", p)
 	}
 	var out UFSMount
 	req := &api.AddUFSRequest{Path: []byte(p), Uri: uri, Options: options, IdempotencyKey: rand.Text()}

@@ -2,6 +2,7 @@ package loadjob
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"sync"
 
@@ -189,7 +190,9 @@ func (t *Tracker) Done(r Result) bool {
 	case kind == errs.NoSpace && t.fill:
 		f.noRoom = true
 	case !f.failed:
-		f.failed = true
+		if f.failed = true; kind == errs.Unsupported { // a file that cannot be read is not a name that is left out
+			r.Err = errors.New(r.Err.Error())
+		}
 		t.failed(Failure{Path: f.cursor.After, Err: r.Err, Place: f.place})
 	}
 	if f.left == 0 {

@@ -42,6 +42,8 @@ type Info struct {
 	Denied uint8
 	// Class is the storage class of an object, unless that is STANDARD.
 	Class string
+	// Link is the target of the symbolic link that the object stands for, where its listing shows that another tool has marked it so.
+	Link string
 	// Attr is nil unless the store is writable and keeps attributes. Of a symbolic
 	// link, the other fields describe what it leads to, or an empty file if that is nothing.
 	Attr *attr.Attr

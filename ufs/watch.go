@@ -272,7 +272,7 @@ func (w *Watch) try(ctx context.Context, store Store, o Object) error {
 // isAboutName reports whether an error concerns one name and not the under-store: the file is
 // missing, changed or archived.
 func isAboutName(kind errs.Kind) bool {
-	return kind == errs.NotFound || kind == errs.Stale || kind == errs.NotDir || kind == errs.IsDir || kind == errs.Unsupported
+	return kind == errs.NotFound || kind == errs.Stale || kind == errs.NotDir || kind == errs.IsDir || errors.Is(kind, errs.Unsupported)
 }
 
 // record stores the result of a probe.

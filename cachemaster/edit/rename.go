@@ -133,7 +133,7 @@ func (c *change) resumeRename(ctx context.Context, from, to ufs.Info) (done bool
 	case stays: // or, of a directory, another one has taken its name
 		return c.Found.resembles(to) && !c.Found.resembles(from), nil
 	case c.Found.storedAgain(from): // before or after the attempt
-	case madeBy == c.ID, c.attrs != nil && c.Found.resembles(to), c.Found.Dir && isDir(to):
+	case madeBy == c.ID, c.attrs != nil && c.Found.resembles(to), c.Found.is(to):
 		return true, nil
 	}
 	return false, errs.Errorf(errs.Unknown, "the rename was interrupted and others have changed the names since, so it may or may not have been made").

@@ -14,6 +14,7 @@ import (
 	"millrace/internal/attr"
 	"millrace/internal/errs"
 	"millrace/internal/nspath"
+	"millrace/internal/ufskind"
 	"millrace/ufs"
 )
 
@@ -59,10 +60,31 @@ func (l *linkWalk) stat(ctx context.Context, p string) (statAnswer, error) {
 	if err != nil || !l.mayBeIndexed(dir, &answer) {
 		return answer, err
 	}
-	if err := l.search(ctx, dir); err != nil || l.x.news.Load() == news {
+	if err := l.search(ctx, dir); err != nil {
 		return answer, err
 	}
-	return l.statKnown(ctx, p)
+	if answer.err != nil && l.leadsThroughLink(ctx, dir) || l.x.news.Load() != news {
+		return l.statKnown(ctx, p)
+	}
+	return answer, nil
+}
+
+// leadsThroughLink looks at the names on the way to dir, where those may be marked links that no listing has shown yet.
+func (l *linkWalk) leadsThroughLink(ctx context.Context, dir string) bool {
+	if dir == "" || !ufskind.Of(l.mount.URI).MarksLinks {
+		return false
+	}
+	before := l.followed
+	answer, err := l.stat(ctx, dir)
+	return err == nil && answer.info.Type == ufs.Dir && l.followed > before
+}
+
+// enterMarkedLink gives an object its line if another tool has marked it as a link. From then on the index is in use.
+func (l *linkWalk) enterMarkedLink(info *ufs.Info) {
+	if info.Link != "" {
+		l.x.NoteLink(info)
+		l.x.news.CompareAndSwap(0, 1)
+	}
 }
 
 // mayBeIndexed reports whether an index that is not known yet could change the answer about a name in dir.
@@ -70,8 +92,10 @@ func (l *linkWalk) mayBeIndexed(dir string, answer *statAnswer) bool {
 	if answer.err == nil {
 		return !answer.info.Attr.IsKept()
 	}
-	return (errors.Is(answer.err, errs.NotFound) || errors.Is(answer.err, errs.NotDir)) && l.mayBeLink(dir)
+	return isMissing(answer.err) && l.mayBeLink(dir)
 }
+
+func isMissing(err error) bool { return errors.Is(err, errs.NotFound) || errors.Is(err, errs.NotDir) }
 
 // mayBeLink is false for the root, and for a directory of the tree.
 func (l *linkWalk) mayBeLink(dir string) bool {
@@ -85,7 +109,9 @@ func (l *linkWalk) mayBeLink(dir string) bool {
 // statKnown is stat by the indexes that are known.
 func (l *linkWalk) statKnown(ctx context.Context, p string) (statAnswer, error) {
 	if !l.x.isUsed(l.mount) {
-		return l.below.stat(ctx, l.index, Place{l.mount, p}, l.fresh)
+		answer, err := l.below.stat(ctx, l.index, Place{l.mount, p}, l.fresh)
+		l.enterMarkedLink(&answer.info) // after which stat asks again
+		return answer, err
 	}
 	dir, name := ufs.Split(p)
 	dir, err := l.resolve(ctx, dir)
@@ -191,7 +217,7 @@ func (l *linkWalk) load(ctx context.Context, p string) error {
 
 // lineOf returns nil if the index has none for this version.
 func (l *linkWalk) lineOf(ctx context.Context, info *ufs.Info) (*manifest.Line, error) {
-	if !l.x.isUsed(l.mount) {
+	if l.enterMarkedLink(info); !l.x.isUsed(l.mount) {
 		return nil, nil //nolint:nilnil // it has none
 	}
 	line := l.x.Get(lineKey(info))
@@ -253,13 +279,28 @@ func (l *linkWalk) follow(ctx context.Context, p string, link *ufs.Info) error {
 
 func (p indexedProvider) list(ctx context.Context, index uint64, at Place, q listQuery) iter.Seq2[File, error] {
 	return func(yield func(File, error) bool) {
-		l := &linkWalk{indexedProvider: p, index: index, mount: at.Mount}
+		l, begun := &linkWalk{indexedProvider: p, index: index, mount: at.Mount}, false
+		for f, err := range l.list(ctx, at, q) {
+			if isMissing(err) && !begun && l.leadsThroughLink(ctx, at.Path) {
+				l.list(ctx, at, q)(yield)
+				return
+			}
+			if begun = true; !yield(f, err) {
+				return
+			}
+		}
+	}
+}
+
+// list goes by the links that are known.
+func (l *linkWalk) list(ctx context.Context, at Place, q listQuery) iter.Seq2[File, error] {
+	return func(yield func(File, error) bool) {
 		dir, err := l.resolveListed(ctx, at.Path, &q.opts)
 		if err != nil {
 			yield(File{}, err)
 			return
 		}
-		for f, err := range p.below.list(ctx, index, Place{at.Mount, dir}, q) {
+		for f, err := range l.below.list(ctx, l.index, Place{at.Mount, dir}, q) {
 			shown := true
 			if err == nil {
 				shown, err = l.describeListed(ctx, dir, &f, &q)

@@ -33,7 +33,7 @@ type mountIndex struct {
 
 	// These are of the search for indexes; see discover.go.
 	searched *lru.Cache[string, search]
-	news     atomic.Uint64 // counts the searches that have found one
+	news     atomic.Uint64 // counts the searches that have found one; at least 1 once a marked link was seen
 }
 
 // Index returns the attribute index of a mount; nil if it uses none.

@@ -23,7 +23,7 @@ const (
 
 func attrCost(i *ufs.Info) int {
 	if i.Attr == nil {
-		return 0
+		return len(i.Link)
 	}
 	return metaAttrCost + len(i.Attr.Link) + len(i.Attr.ACL) + len(i.Attr.DefaultACL)
 }

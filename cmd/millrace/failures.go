@@ -12,6 +12,7 @@ import (
 
 	"millrace/client"
 	"millrace/internal/errs"
+	"millrace/internal/redact"
 )
 
 // failures reports on stderr what a command could not do, while the command goes on. It keeps
@@ -133,7 +134,7 @@ func (f *failures) end() error {
 
 // errorText formats an error for the terminal. Joined errors get a line each.
 func errorText(err error) string {
-	lines := strings.Split(err.Error(), "\n")
+	lines := strings.Split(redact.Signatures(err.Error()), "\n")
 	for i, l := range lines {
 		lines[i] = oneLine(l)
 	}

@@ -13,6 +13,7 @@ import (
 
 	"millrace/client"
 	"millrace/internal/errs"
+	"millrace/internal/redact"
 	"millrace/internal/ufskind"
 	"millrace/launch"
 )
@@ -176,7 +177,7 @@ func parsePairs(name string, list []string) (map[string]string, error) {
 		if !ok || k == "" {
 			return nil, usagef("%s: want key=value", name)
 		}
-		if holdsSecret(k) {
+		if holdsSecret(k) || redact.HasSignature("?"+v) {
 			return nil, usagef("%s %s: a secret is not given on the command line; name the environment variable that holds it (such as secret_key_env or sas_token_env) or a file (such as credentials_file)", name, k)
 		}
 		if _, twice := m[k]; twice {
@@ -203,6 +204,10 @@ func holdsSecret(key string) bool {
 // checkURI refuses what cannot be an under-store's URI, and returns it in the
 // one form in which it is kept and compared: without a slash at its end.
 func checkURI(uri string) (string, error) {
+	uri, err := ufskind.Canonical(uri)
+	if err != nil {
+		return "", usageError{err}
+	}
 	// What is behind the host is a name of the under-store, byte by byte, and may
 	// hold a "%" that escapes nothing.
 	head, name := uri, ""
@@ -213,9 +218,7 @@ func checkURI(uri string) (string, error) {
 	}
 	u, err := url.Parse(head)
 	switch {
-	case ufskind.Of(uri).Bucket && (strings.Contains(uri, "?sig=") || strings.Contains(uri, "&sig=")):
-		return "", usagef("credentials do not belong in the URI: name a signature with sas_token_env or sas_token_file")
-	case err != nil:
+	case err != nil, u.Scheme == "" && strings.Contains(uri, "="): // it may be a connection string
 		return "", usagef("the under-store's URI cannot be parsed, want one like s3://bucket/prefix, hdfs://namenode/dir, file:///dir or native:")
 	case u.User != nil && (!ufskind.Of(uri).AtSign || strings.Contains(u.User.String(), ":")):
 		return "", usagef("%s: credentials do not belong in the URI", u.Redacted()+name)

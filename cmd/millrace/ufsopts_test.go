@@ -9,6 +9,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"millrace/internal/redact"
 	"millrace/internal/ufskind"
 	"millrace/launch"
 	"millrace/ufs"
@@ -74,5 +75,11 @@ func TestPythonKnowsTheKinds(t *testing.T) {
 	set("IDENTIFYING", with(ufskind.Identifies))
 	set("WRITING", with(ufskind.Writes))
 	set("PATHS", with(ufskind.HostPath))
-	golden(t, "../../sdk/python/src/millrace/_kinds.py", []byte(text+variables+"}\n"))
+	spellings := "# How other tools write URIs, and what Millrace binds for them.\nSPELLINGS = [\n"
+	for _, k := range ufskind.All() {
+		for _, s := range k.Spellings {
+			spellings += fmt.Sprintf("    (\n        r\"%s\",\n        r\"%s\",\n    ),\n", s.Pattern, strings.NewReplacer("${", `\g<`, "}", ">").Replace(s.URI))
+		}
+	}
+	golden(t, "../../sdk/python/src/millrace/_kinds.py", []byte(text+variables+"}\n"+spellings+"]\nSIGNATURE = r'"+redact.Signature+"'\n"))
 }

@@ -62,7 +62,7 @@ func translate(k errs.Kind) (status int, word string) {
 		return http.StatusInsufficientStorage, "no_space"
 	case errs.Throttled:
 		return http.StatusTooManyRequests, "throttled"
-	case errs.Unsupported:
+	case errs.Unsupported, errs.Archived:
 		return http.StatusNotImplemented, "unsupported"
 	case errs.Timeout:
 		return http.StatusGatewayTimeout, "timeout"

@@ -17,6 +17,7 @@ func kindOf(err error) string {
 		errs.Stale:        "stale",
 		errs.Invalid:      "invalid",
 		errs.Unsupported:  "unsupported",
+		errs.Archived:     "unsupported",
 		errs.Permission:   "permission",
 		errs.ReadOnly:     "read_only",
 		errs.Unavailable:  "unavailable",

@@ -78,6 +78,8 @@ func apiErrorOf(err error) *apiError {
 		e.status, e.code = http.StatusBadRequest, codeInvalidArg
 	case errs.Unsupported, errs.CrossStore:
 		e.status, e.code = http.StatusNotImplemented, codeNotImplemented
+	case errs.Archived:
+		e.status, e.code = http.StatusForbidden, "InvalidObjectState"
 	case errs.Exists, errs.NotEmpty:
 		e.status, e.code = http.StatusConflict, "OperationAborted"
 	case errs.Throttled:

@@ -46,7 +46,7 @@ func exceptionOf(err error) exception {
 		return exception{"org.apache.hadoop.fs.ClusterStorageCapacityExceededException", forbidden}
 	case errs.Invalid:
 		return exception{"java.lang.IllegalArgumentException", http.StatusBadRequest}
-	case errs.Unsupported:
+	case errs.Unsupported, errs.Archived:
 		return unsupported()
 	case errs.Unavailable, errs.Timeout, errs.Throttled, errs.NotLeader, errs.Incompatible:
 		return exception{"org.apache.hadoop.ipc.RetriableException", http.StatusServiceUnavailable}

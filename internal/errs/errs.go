@@ -37,6 +37,7 @@ const (
 	Internal     Kind = 20 // an invariant of Millrace is broken: a defect
 	CrossStore   Kind = 21 // the under-store cannot rename this; copy and remove it instead
 	Incompatible Kind = 22 // the other side speaks another version of the protocol
+	Archived     Kind = 23 // the object has to be restored before it can be read; it is Unsupported too
 )
 
 var kindText = [...]string{ //nolint:gochecknoglobals // a constant table
@@ -47,7 +48,7 @@ var kindText = [...]string{ //nolint:gochecknoglobals // a constant table
 	Unavailable: "unavailable", Throttled: "throttled", Timeout: "timed out",
 	Canceled: "canceled", Unsupported: "not supported", ReadOnly: "read-only",
 	NotCached: "not cached", Busy: "busy", Internal: "internal error", CrossStore: "cannot be renamed",
-	Incompatible: "incompatible version",
+	Incompatible: "incompatible version", Archived: "archived",
 }
 
 // String returns the kind's name as it stands in messages.
@@ -73,6 +74,8 @@ func (k Kind) Is(target error) bool {
 		return target == fs.ErrExist
 	case Invalid:
 		return target == fs.ErrInvalid
+	case Archived:
+		return target == Unsupported
 	case Timeout:
 		return target == context.DeadlineExceeded
 	case Canceled:
@@ -155,10 +158,7 @@ func (e *Error) Unwrap() error { return e.Err }
 
 // Is reports whether target is e's kind or stands for it.
 func (e *Error) Is(target error) bool {
-	if k, ok := target.(Kind); ok {
-		return e.Kind == k
-	}
-	return e.Kind.Is(target)
+	return target == e.Kind || e.Kind.Is(target)
 }
 
 // KindOf returns the kind of the outermost classified error in err's chain.

@@ -41,6 +41,7 @@ func TestKindNumbers(t *testing.T) {
 		{errs.Internal, 20, "internal error"},
 		{errs.CrossStore, 21, "cannot be renamed"},
 		{errs.Incompatible, 22, "incompatible version"},
+		{errs.Archived, 23, "archived"},
 		{errs.Kind(23), 23, "unknown error"}, // of a later release
 	} {
 		if uint16(tc.kind) != tc.number {

@@ -22,6 +22,8 @@ import (
 const (
 	// Mark stands where a secret was.
 	Mark = "REDACTED"
+	// Signature matches that of a signed URL or a SAS. Its group has the name.
+	Signature = `(?i)([?&](?:sig|signature|x-amz-signature|x-goog-signature)=)[^\s"&]*`
 	// minSecret is the length below which a value would match ordinary text too often.
 	minSecret = 6
 	// maxFile bounds what is read of a file of secrets.
@@ -34,10 +36,17 @@ var (
 
 	wholeSecret = regexp.MustCompile(`millrace_[0-9a-f]{64}|\b(?:AKIA|ASIA)[0-9A-Z]{16}\b|` +
 		`-----BEGIN [A-Z ]*PRIVATE KEY-----[^"]*?-----END [A-Z ]*PRIVATE KEY-----`)
+	signature   = regexp.MustCompile(Signature)
 	urlUser     = regexp.MustCompile(`://[^\s"\\/]+@`)
 	namedSecret = regexp.MustCompile(`(?i)((?:secret|password|passwd|token|signature|\bsig|credential|(?:secret|access|account|api)[_-]?key(?:_?id)?)` +
 		`(?:=(?:\\?"\b)?| = "?|\\?": ?\\?")|\bBearer |Authorization: Basic )[^\s"\\&]+`)
 )
+
+// HasSignature reports whether text has that of a signed URL or a SAS.
+func HasSignature(text string) bool { return signature.MatchString(text) }
+
+// Signatures returns text without those, for a message that repeats what a user has pasted.
+func Signatures(text string) string { return signature.ReplaceAllString(text, "${1}"+Mark) }
 
 // Secrets is a set of known secrets. The zero value knows none, and removes by shape only.
 type Secrets struct{ values []string }

@@ -177,7 +177,7 @@ func codeOf(kind errs.Kind) codes.Code {
 		return codes.DeadlineExceeded
 	case errs.Canceled:
 		return codes.Canceled
-	case errs.Unsupported:
+	case errs.Unsupported, errs.Archived:
 		return codes.Unimplemented
 	case errs.Internal:
 		return codes.Internal

@@ -4,9 +4,14 @@ package ufskind
 func Azure() Kind {
 	return Kind{
 		Scheme: "az", Aliases: []string{"abfs", "abfss"}, Heading: "Azure options", Options: azureOptions,
-		Bucket: true, AtSign: true, StrongTags: true, MaxKey: 1024, UTF8: true, Reserved: `\` + controls, NoFinalDot: true,
+		Bucket: true, AtSign: true, StrongTags: true, MarksLinks: true, MaxKey: 1024, UTF8: true, Reserved: `\` + controls, NoFinalDot: true,
 		LocatedBy:    "AZURE_STORAGE_(ACCOUNT|ACCOUNT_NAME|SERVICE_ENDPOINT|CONNECTION_STRING)$",
 		AuthorizedBy: "AZURE_|IDENTITY_|MSI_",
+		Spellings: []Spelling{
+			{`(?:https|abfss?|az|azure)://([^/@]+?)\.(?:blob|dfs)\.([^/@]+)/([^/]+)(.*)`, "abfss://${3}@${1}.dfs.${2}${4}"},
+			{`wasbs?://([^/@]+@[^/@]+?)\.blob\.(.*)`, "abfss://${1}.dfs.${2}"},
+			{`(?:wasbs?|azure)://(.*)`, "az://${1}"},
+		},
 	}
 }
 

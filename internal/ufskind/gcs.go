@@ -4,8 +4,13 @@ package ufskind
 func GCS() Kind {
 	return Kind{
 		Scheme: "gs", Heading: "Google Cloud Storage options", Options: gcsOptions,
-		Bucket: true, StrongTags: true, MaxKey: 1024, UTF8: true, Reserved: "\r\n",
+		Bucket: true, StrongTags: true, MarksLinks: true, MaxKey: 1024, UTF8: true, Reserved: "\r\n",
 		LocatedBy: "STORAGE_EMULATOR_HOST$", AuthorizedBy: "GOOGLE_|GCE_METADATA_",
+		Spellings: []Spelling{
+			{`(?:gcs://|https://storage\.(?:googleapis|cloud\.google)\.com/)(.+)`, "gs://${1}"},
+			{`https://([^/@]+)\.storage\.googleapis\.com(/.*|)`, "gs://${1}${2}"},
+			{`https://console\.cloud\.google\.com/storage/browser/(?:_details/)?([^;]+).*`, "gs://${1}"},
+		},
 	}
 }
 

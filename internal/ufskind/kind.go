@@ -22,6 +22,8 @@ type Kind struct {
 	// Aliases are further schemes. AtSign says that a URI may have one in its authority, with no user before it.
 	Aliases []string
 	AtSign  bool
+	// Spellings are rewritten before a URI is bound; see Canonical.
+	Spellings []Spelling
 	// Heading introduces its options in the help.
 	Heading string
 	// Options returns those that it has besides the generic ones. It is nil if there are none.
@@ -34,6 +36,8 @@ type Kind struct {
 	FileSystem bool
 	// Links says that it has symbolic links.
 	Links bool
+	// MarksLinks says that its listings show the objects which other tools have marked as symbolic links.
+	MarksLinks bool
 	// Local says that it is a directory of each host, whose errors a retry does not repair.
 	Local bool
 	// Unique says that each binding has files of its own, although all have the same URI.

@@ -2,18 +2,13 @@ package azurefs
 
 import (
 	"cmp"
-	"context"
 	"errors"
 	"fmt"
 	"net/http"
 	"net/url"
 	"strings"
-	"sync"
 	"time"
 
-	"github.com/Azure/azure-sdk-for-go/sdk/azcore"
-	"github.com/Azure/azure-sdk-for-go/sdk/azcore/policy"
-	"github.com/Azure/azure-sdk-for-go/sdk/azidentity"
 	"github.com/Azure/azure-sdk-for-go/sdk/storage/azblob/container"
 	"github.com/Azure/azure-sdk-for-go/sdk/storage/azblob/sas"
 
@@ -48,7 +43,7 @@ func findAccess(options map[string]string, a account, now func() time.Time) (c a
 	case a.sas != "":
 		c.sas = objhttp.FixedSecret(a.sas)
 	default:
-		c.identity = &identity{turn: make(chan struct{}, 1), source: sync.OnceValues(defaultCredential)}
+		c.identity = newIdentity()
 	}
 	switch {
 	case c.key == nil && !objhttp.KeepsSecrets(a.endpoint):
@@ -64,56 +59,6 @@ func findAccess(options map[string]string, a account, now func() time.Time) (c a
 	return c, nil
 }
 
-func defaultCredential() (azcore.TokenCredential, error) {
-	return azidentity.NewDefaultAzureCredential(nil)
-}
-
-// identity gets tokens from Entra ID.
-type identity struct {
-	source func() (azcore.TokenCredential, error)
-
-	turn  chan struct{} // a cancelable lock for the fields below
-	token azcore.AccessToken
-	asked time.Time
-}
-
-// A token is renewed so long before it ends, with so long a pause after each attempt.
-const renewBefore, renewPause = 5 * time.Minute, 10 * time.Second
-
-// bearer returns the value of the header Authorization; "" without an identity.
-func (c *access) bearer(ctx context.Context) (string, error) {
-	id := c.identity
-	if id == nil {
-		return "", nil
-	}
-	select {
-	case id.turn <- struct{}{}:
-		defer func() { <-id.turn }()
-	case <-ctx.Done():
-		return "", ctx.Err()
-	}
-	if left := time.Until(id.token.ExpiresOn); left <= 0 || left < renewBefore && time.Since(id.asked) > renewPause {
-		if err := id.renew(ctx); err != nil && time.Until(id.token.ExpiresOn) <= 0 {
-			return "", cmp.Or[error](ctx.Err(), errs.Errorf(errs.Permission, "no credentials: %s", strings.Join(strings.Fields(err.Error()), " ")).
-				WithHint("run `az login`, give this host an identity, set AZURE_STORAGE_KEY or AZURE_STORAGE_SAS_TOKEN, or use anonymous=true"))
-		}
-	}
-	return "Bearer " + id.token.Token, nil
-}
-
-func (id *identity) renew(ctx context.Context) error {
-	id.asked = time.Now()
-	source, err := id.source()
-	if err != nil {
-		return err
-	}
-	token, err := source.GetToken(ctx, policy.TokenRequestOptions{Scopes: []string{"https://storage.azure.com/.default"}})
-	if err == nil {
-		id.token = token
-	}
-	return err
-}
-
 // authorize adds a token or a SAS to a request. A key signs it before that, in the SDK.
 func (c *access) authorize(req *http.Request) (*http.Request, error) {
 	if c.sas == nil && c.identity == nil {
@@ -121,17 +66,18 @@ func (c *access) authorize(req *http.Request) (*http.Request, error) {
 	}
 	ctx := req.Context()
 	req = req.Clone(ctx)
-	source := req.Header.Get(copySourceHeader)
 	if c.sas != nil {
 		token := sasOf(c.sas.Value())
 		req.URL.RawQuery = strings.TrimPrefix(req.URL.RawQuery+"&"+token, "&")
-		if source != "" {
-			req.Header.Set(copySourceHeader, source+"?"+token)
+		for _, name := range []string{copySourceHeader, renameSourceHeader} {
+			if source := req.Header.Get(name); source != "" {
+				req.Header.Set(name, source+"?"+token)
+			}
 		}
 		return req, nil
 	}
-	bearer, err := c.bearer(ctx)
-	if req.Header.Set("Authorization", bearer); source != "" {
+	bearer, err := c.identity.bearer(ctx)
+	if req.Header.Set("Authorization", bearer); req.Header.Get(copySourceHeader) != "" {
 		req.Header.Set(copySourceHeader+"-Authorization", bearer)
 	}
 	return req, err

@@ -9,7 +9,9 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/Azure/azure-sdk-for-go/sdk/azcore"
@@ -132,6 +134,9 @@ func TestTokensAreRenewedAndRefusalsExplained(t *testing.T) {
 		want string
 	}{{time.Minute, "token1"}, {0, "token1"}, {time.Hour, "token2"}, {time.Hour, "token2"}} {
 		source.last, id.asked = step.last, time.Time{}
+		if _, r := id.current(t.Context()); r != nil {
+			<-r.done
+		}
 		_, err := s.Stat(t.Context(), "")
 		if !errors.Is(err, errs.Permission) || !strings.Contains(err.Error(), "Storage Blob Data Reader, or the permission l") {
 			t.Fatal(err)
@@ -140,4 +145,33 @@ func TestTokensAreRenewedAndRefusalsExplained(t *testing.T) {
 			t.Errorf("%+v: sent %q", step, got)
 		}
 	}
+}
+
+// hanging gives one token, and then does not answer.
+type hanging struct{ calls atomic.Int32 }
+
+func (s *hanging) GetToken(ctx context.Context, _ policy.TokenRequestOptions) (azcore.AccessToken, error) {
+	if s.calls.Add(1) == 1 {
+		return azcore.AccessToken{Token: "first", ExpiresOn: time.Now().Add(time.Hour)}, nil
+	}
+	<-ctx.Done()
+	return azcore.AccessToken{}, ctx.Err()
+}
+
+func TestNoRequestWaitsForARenewal(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		source := &hanging{}
+		id := &identity{source: func() (azcore.TokenCredential, error) { return source, nil }}
+		defer id.close()
+		for _, pause := range []time.Duration{0, 56 * time.Minute, time.Second, 2 * time.Minute} {
+			time.Sleep(pause)
+			began := time.Now()
+			if got, err := id.bearer(t.Context()); got != "Bearer first" || err != nil || time.Since(began) > 0 {
+				t.Errorf("%q, %v after %v", got, err, time.Since(began))
+			}
+		}
+		if synctest.Wait(); source.calls.Load() != 3 {
+			t.Errorf("%d requests for a token, want 3", source.calls.Load())
+		}
+	})
 }

@@ -29,6 +29,9 @@ func suiteOf(c *testenv.Cloud) ufstest.Cloud {
 	return ufstest.Cloud{
 		Cloud: c, Opener: Open,
 		Takes: func(path string) bool { return ufskind.Azure().CheckName(path) == nil },
+		Links: func(target string) []ufstest.Marked {
+			return []ufstest.Marked{{Data: target, Name: "is_symlink", Value: "true"}}
+		},
 		Tune: func(s ufs.Store, pageSize int) {
 			b := s.(*store).bucket
 			if b.PageSize = int32(pageSize); c.Emulator != nil {
@@ -52,6 +55,10 @@ func TestConformance(t *testing.T) {
 		"RenameWithoutTheServer":            testRenameWithoutTheServer,
 		"ResumedListSaysWhere":              testResumedListSaysWhere,
 		"Folders":                           testFolders,
+		"SameBytes":                         testSameBytes,
+		"BlocksOfOthers":                    testBlocksOfOthers,
+		"Archived":                          testArchived,
+		"ACLs":                              testACLs,
 		"DirectoriesOfAHierarchicalAccount": testDirectoriesOfAHierarchicalAccount,
 	} {
 		t.Run(name, func(t *testing.T) {

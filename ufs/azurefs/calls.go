@@ -5,7 +5,6 @@ import (
 	"errors"
 	"maps"
 	"net/http"
-	"net/url"
 
 	"github.com/Azure/azure-sdk-for-go/sdk/azcore"
 	"github.com/Azure/azure-sdk-for-go/sdk/azcore/policy"
@@ -37,12 +36,11 @@ func (b *bucket) blob(key string) *blockblob.Client { return b.container.NewBloc
 type exchange struct {
 	header   http.Header
 	response *http.Response
+	// rewrite, unless it is nil, makes another request of the SDK's before that is signed.
+	rewrite func(*http.Request)
 }
 
 type exchangeKey struct{}
-
-// startKey has where a list starts. The SDK has an option for that, but does not send it.
-type startKey struct{}
 
 type policyFunc func(*policy.Request) (*http.Response, error)
 
@@ -69,19 +67,26 @@ func (t transport) policy() policyFunc {
 			delete(header, "Content-Md5")
 			header["Content-MD5"] = sum
 		}
-		if start, ok := req.Raw().Context().Value(startKey{}).(string); ok {
-			req.Raw().URL.RawQuery += "&" + objstore.EncodeQuery(url.Values{"startFrom": {start}})
+		if x.rewrite != nil {
+			x.rewrite(req.Raw())
 		}
 		t.access.renewKey()
 		response, err := req.Next()
-		x.response = response
+		if x.response = response; x.rewrite != nil && err == nil && response.StatusCode == http.StatusCreated {
+			response.StatusCode = http.StatusOK // which the SDK expects of its own request
+		}
 		return response, err
 	}
 }
 
 // call makes a request of the SDK with further headers, and returns the response.
-func call[T any](ctx context.Context, try objhttp.Attempts, header http.Header, request func(context.Context) (T, error)) (result T, _ *http.Response, err error) {
+func call[T any](ctx context.Context, try objhttp.Attempts, header http.Header, request func(context.Context) (T, error)) (T, *http.Response, error) {
 	x := &exchange{header: header}
+	result, err := send(ctx, try, x, request)
+	return result, x.response, err
+}
+
+func send[T any](ctx context.Context, try objhttp.Attempts, x *exchange, request func(context.Context) (T, error)) (result T, err error) {
 	err = try(ctx, func() (err error) {
 		result, err = request(context.WithValue(ctx, exchangeKey{}, x))
 		if refused, ok := errors.AsType[*azcore.ResponseError](err); ok {
@@ -89,7 +94,7 @@ func call[T any](ctx context.Context, try objhttp.Attempts, header http.Header, 
 		}
 		return err
 	})
-	return result, x.response, err
+	return result, err
 }
 
 // change is call for a request that writes a blob.
@@ -111,7 +116,7 @@ func operationOf(req *http.Request) string {
 		return ufs.OpHead
 	case req.Method == http.MethodDelete:
 		return ufs.OpDelete
-	case req.Header.Get(copySourceHeader) != "":
+	case req.Header.Get(copySourceHeader) != "", req.Header.Get(renameSourceHeader) != "":
 		return ufs.OpCopy
 	case component == "blocklist":
 		return ufs.OpUpload

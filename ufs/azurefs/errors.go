@@ -14,10 +14,12 @@ import (
 	"millrace/ufs/internal/objstore"
 )
 
+const leftBlocksHint = "interrupted uploads have left blocks under this name: write a small file to it, or wait a week"
+
 // messageOf returns the first line of the message in an error document. The others have the request's signature.
 func messageOf(response *http.Response) string {
 	document, _ := runtime.Payload(response) // without it, the code says enough
-	if found := regexp.MustCompile(`<Message>([^<\n]{1,500})`).FindSubmatch(document); found != nil {
+	if found := regexp.MustCompile(`(?:<Message>|"message":")([^<\n\\]{1,500})`).FindSubmatch(document); found != nil {
 		return strings.TrimSpace(string(found[1]))
 	}
 	return ""
@@ -27,26 +29,26 @@ func refusalOf(e *azcore.ResponseError) error {
 	response := e.RawResponse
 	r := &objhttp.Refusal{Status: e.StatusCode, Code: e.ErrorCode, Message: messageOf(response), Request: response.Header.Get("X-Ms-Request-Id"), Header: response.Header}
 	switch r.Code {
-	case "BlobNotFound":
+	case "BlobNotFound", "PathNotFound", "SourcePathNotFound":
 		r.Kind = errs.NotFound
-	case "ContainerNotFound", "ContainerBeingDeleted":
+	case "ContainerNotFound", "ContainerBeingDeleted", "FilesystemNotFound":
 		r.NoBucket, r.Hint = true, "the container does not exist: check its name and the account"
 	case "BlobAlreadyExists", "PathAlreadyExists", "SourceConditionNotMet":
 		r.Kind = errs.Stale
-	case "InvalidBlockList":
+	case "InvalidBlockList", "InvalidBlobOrBlock": // another writer has committed its blocks, or has left some since Begin
 		return objstore.UploadLost(r)
 	case "CannotVerifyCopySource": // the status is that of reading it
 		if r.Status/100 == 4 && r.Status != http.StatusPreconditionFailed { // as behind the account's firewall; a read tells more
 			r.Kind = errs.Unsupported
 		}
-	case "InvalidBlobOrBlock", "BlockCountExceedsLimit":
-		r.Kind, r.Hint = errs.Invalid, "interrupted uploads have left blocks under this name: write a small file to it, or wait a week"
-	case "PathConflict":
+	case "BlockCountExceedsLimit":
+		r.Kind, r.Hint = errs.Invalid, leftBlocksHint
+	case "PathConflict", "InvalidDestinationPath":
 		r.Kind = errs.NotDir
 	case "Md5Mismatch":
 		r.Kind, r.Hint = errs.Unavailable, "the bytes did not reach the server as they were sent"
 	case "BlobArchived", "BlobBeingRehydrated":
-		r.Kind, r.Hint = errs.Unsupported, "the blob is archived: rehydrate it first"
+		r.Kind, r.Hint = errs.Archived, "the blob is archived: rehydrate it first"
 	case "DirectoryIsNotEmpty", "DirectoryNotEmpty":
 		r.Kind = errs.NotEmpty
 	case "LeaseIdMissing", "BlobImmutableDueToPolicy", "BlobImmutableDueToLegalHold", "SnapshotsPresent":
@@ -80,6 +82,10 @@ func permissionFor(req *http.Request) string {
 	switch op := operationOf(req); {
 	case req.URL.Query().Get("comp") == "tags" || req.Header.Get(tagsHeader) != "":
 		role, letter = "Owner", "t"
+	case req.Header.Get(aclHeader) != "":
+		letter = "p"
+	case req.Header.Get(renameSourceHeader) != "":
+		letter = "m"
 	case op == ufs.OpList:
 		role, letter = "Reader", "l"
 	case op == ufs.OpGet || op == ufs.OpHead:

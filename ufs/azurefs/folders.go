@@ -3,6 +3,7 @@ package azurefs
 import (
 	"context"
 	"errors"
+	"slices"
 	"strings"
 
 	"github.com/Azure/azure-sdk-for-go/sdk/storage/azblob/container"
@@ -12,8 +13,8 @@ import (
 	"millrace/ufs/internal/objstore"
 )
 
-// folderMetadata makes an empty blob a directory.
-const folderMetadata = "hdi_isfolder"
+// The metadata by which Hadoop, blobfuse and azcopy make an empty blob a directory, and the bytes of a blob the target of a link.
+const folderMetadata, linkMetadata = "hdi_isfolder", "is_symlink"
 
 // The kinds of an account's namespace.
 const (
@@ -22,38 +23,63 @@ const (
 	hierarchical
 )
 
-func isFolder(metadata map[string]*string, size int64) bool {
+func isSet(metadata map[string]*string, flag string) bool {
 	for name, v := range metadata {
-		if strings.EqualFold(name, folderMetadata) {
-			return size <= 0 && strings.EqualFold(value(v), "true")
+		if strings.EqualFold(name, flag) {
+			return strings.EqualFold(value(v), "true")
 		}
 	}
 	return false
 }
 
-// isHierarchical asks the account once. One that does not tell counts as flat, until Head sees otherwise.
+// isHierarchical asks until it knows. An account of which nothing tells counts as flat for one call.
 func (b *bucket) isHierarchical(ctx context.Context) (bool, error) {
-	if known := b.namespace.Load(); known != unknown {
-		return known == hierarchical, nil
+	kind := b.namespace.Load()
+	if kind != unknown {
+		return kind == hierarchical, nil
 	}
-	_, response, err := call(ctx, b.http.Retry, nil, func(ctx context.Context) (container.GetAccountInfoResponse, error) { //nolint:bodyclose // the SDK has
+	info, _, err := call(ctx, b.http.Retry, nil, func(ctx context.Context) (container.GetAccountInfoResponse, error) { //nolint:bodyclose // the SDK has
 		return b.container.GetAccountInfo(ctx, nil)
 	})
-	switch errs.KindOf(err) {
-	case errs.Unknown:
-		if strings.EqualFold(response.Header.Get("X-Ms-Is-Hns-Enabled"), "true") {
-			b.namespace.Store(hierarchical)
-			return true, nil
-		}
-	case errs.Permission, errs.Invalid, errs.Unsupported:
-		if r, ok := errors.AsType[*objhttp.Refusal](err); !ok || r.Code == "AuthenticationFailed" { // better credentials may follow
-			return false, err
-		}
-	default:
-		return false, err
+	switch {
+	case isRefusal(err): // the data roles and a SAS for a directory may not ask
+		kind, err = b.kindByListing(ctx)
+	case value(info.IsHierarchicalNamespaceEnabled):
+		kind = hierarchical
+	case err == nil:
+		kind = flat
 	}
-	b.namespace.Store(flat)
-	return false, nil
+	b.namespace.CompareAndSwap(unknown, kind)
+	return b.namespace.Load() == hierarchical, err
+}
+
+// isRefusal reports whether the server has said that it will not answer this request.
+func isRefusal(err error) bool {
+	_, answered := errors.AsType[*objhttp.Refusal](err)
+	return answered && slices.Contains([]errs.Kind{errs.Permission, errs.Invalid, errs.Unsupported}, errs.KindOf(err))
+}
+
+// kindByListing needs only the right to list the store. A hierarchical account gives each blob a resource type, and only
+// it takes the request for their permissions.
+func (b *bucket) kindByListing(ctx context.Context) (int32, error) {
+	options := container.ListBlobsHierarchyOptions{Prefix: optional(b.Prefix), MaxResults: new(int32(1))}
+	got, err := b.listBlobs(ctx, options, false)
+	if err == nil && len(got.entries) > 0 {
+		return flat, nil // unless listBlobs has seen otherwise
+	} else if err == nil {
+		options.Include.Permissions = true
+		_, err = b.listBlobs(ctx, options, true)
+	}
+	switch {
+	case err == nil:
+		return hierarchical, nil
+	case !isRefusal(err):
+		return unknown, err
+	case errors.Is(err, errs.Invalid):
+		return flat, nil
+	default:
+		return unknown, nil
+	}
 }
 
 // nameOf returns the name of the blob of a key. A hierarchical account has no name that ends in a slash.
@@ -71,15 +97,11 @@ func (b *bucket) nameOf(ctx context.Context, key string) (string, error) {
 	return dir, nil
 }
 
-// addFolder completes a page: it tells the order, and shows the folder of an empty directory as its mark.
+// addFolder shows the folder of an empty directory as its mark.
 func (b *bucket) addFolder(ctx context.Context, q objstore.Query, p *objstore.Page) error {
-	isTree, err := b.isHierarchical(ctx)
-	if isTree {
-		p.Order = objstore.TreeOrder
-	}
 	dir, isDir := strings.CutSuffix(q.Prefix, "/")
-	if err != nil || !isDir || q.Any && !isTree || q.After+q.Token != "" || p.More || len(p.Objects)+len(p.Prefixes) > 0 {
-		return err
+	if !isDir || q.Any && p.Order != objstore.TreeOrder || q.After+q.Token != "" || p.More || len(p.Objects)+len(p.Prefixes) > 0 {
+		return nil
 	}
 	head, err := b.Head(ctx, dir, objstore.HeadOptions{})
 	if errors.Is(err, errs.NotFound) || errors.Is(err, errs.Permission) {

@@ -70,6 +70,8 @@ func propertiesOf(h http.Header) http.Header {
 		switch {
 		case objstore.IsContentHeader(name), name == "Last-Modified", name == "Date":
 			properties[name] = values
+		case name == aclHeader:
+			properties[objstore.ACLHeader] = values
 		case name == "X-Ms-Tag-Count":
 			properties.Set(objstore.TagsHeader+"-Count", values[0])
 		case strings.HasPrefix(name, metaPrefix):

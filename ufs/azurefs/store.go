@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/Azure/azure-sdk-for-go/sdk/storage/azblob/container"
+	lru "github.com/hashicorp/golang-lru/v2"
 
 	"millrace/internal/errs"
 	"millrace/internal/ufskind"
@@ -42,6 +43,9 @@ type bucket struct {
 	container *container.Client
 	access    access
 	namespace atomic.Int32
+
+	markers      *lru.Cache[markedPage, struct{}]
+	fingerprints *lru.Cache[version, fingerprint]
 }
 
 // Open makes the store of cfg.URI: az://CONTAINER[/PREFIX], or abfss://CONTAINER@ACCOUNT.dfs.core.windows.net[/PREFIX].
@@ -55,8 +59,10 @@ func Open(_ context.Context, cfg ufs.Config) (ufs.Store, error) {
 	if err != nil {
 		return nil, err
 	}
-	shared.WholeLimit, shared.MaxMetadata, shared.LateProperties = wholeLimit, maxMetadata, true
+	shared.WholeLimit, shared.MaxMetadata, shared.LateProperties, shared.Folders = wholeLimit, maxMetadata, true, true
 	b := &bucket{Config: shared}
+	b.markers, _ = lru.New[markedPage, struct{}](maxMarkers) // the sizes are positive
+	b.fingerprints, _ = lru.New[version, fingerprint](maxFingerprints)
 	if err := b.configure(cfg, authority); err != nil {
 		return nil, errs.E(errs.Invalid, "open under-store", cfg.URI, err)
 	}
@@ -142,7 +148,7 @@ func accountOfEnvironment(getenv func(string) string) account {
 
 // Ready returns when there is a token, if one is needed; see ufs.Ready.
 func (s *store) Ready(ctx context.Context) error {
-	_, err := s.bucket.access.bearer(ctx)
+	_, err := s.bucket.access.identity.bearer(ctx)
 	return s.bucket.Fail("open under-store", "", err)
 }
 
@@ -150,4 +156,7 @@ func (s *store) Ready(ctx context.Context) error {
 func (s *store) Locations(path string) []string { return s.bucket.Locations(s.bucket.name, path) }
 
 // Close implements ufs.Store.
-func (s *store) Close() error { return s.bucket.http.Close() }
+func (s *store) Close() error {
+	s.bucket.access.identity.close()
+	return s.bucket.http.Close()
+}

@@ -5,10 +5,13 @@ import (
 	"crypto/md5" //nolint:gosec // the protocol's checksum
 	"crypto/rand"
 	"encoding/base64"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
 	"net/http"
+	"strconv"
+	"strings"
 
 	"github.com/Azure/azure-sdk-for-go/sdk/storage/azblob/blob"
 	"github.com/Azure/azure-sdk-for-go/sdk/storage/azblob/blockblob"
@@ -107,22 +110,45 @@ func (b *bucket) Delete(ctx context.Context, key string, c objstore.Condition) e
 	return err
 }
 
-// Begin implements objstore.Bucket without a request.
-func (*bucket) Begin(context.Context, string, http.Header, bool) (string, error) {
-	return rand.Text(), nil
+// The lengths of block IDs in bytes. One below the minimum has no room for a number and for what keeps it from being used twice.
+const ownBlockID, minBlockID, maxBlockID = 30, 4, 64
+
+// Begin implements objstore.Bucket. All blocks of a blob need IDs of one length, including those that another program
+// has left uncommitted. So the upload's ID ends in that length, unless it is ownBlockID.
+func (b *bucket) Begin(ctx context.Context, key string, _ http.Header, _ bool) (string, error) {
+	found, _, err := call(ctx, b.http.Retry, nil, func(ctx context.Context) (blockblob.GetBlockListResponse, error) { //nolint:bodyclose // the SDK has
+		return b.blob(key).GetBlockList(ctx, blockblob.BlockListTypeUncommitted, nil)
+	})
+	if err != nil && !isRefusal(err) && !errors.Is(err, errs.NotFound) {
+		return "", err
+	} else if len(found.UncommittedBlocks) == 0 {
+		return rand.Text(), nil
+	}
+	id, err := base64.StdEncoding.DecodeString(value(found.UncommittedBlocks[0].Name))
+	if err != nil || len(id) < minBlockID {
+		return "", errs.Errorf(errs.Invalid, "the blob has blocks with IDs of %d bytes, and Millrace needs %d", len(id), minBlockID).WithHint(leftBlocksHint)
+	}
+	return fmt.Sprintf("%s-%d", rand.Text(), len(id)), nil
 }
 
 // Abort implements objstore.Bucket. Azure has no request for it.
 func (*bucket) Abort(context.Context, objstore.Upload) error { return nil }
 
-// newBlockID returns one that no other request has, so that a late one replaces no part. All must have one length.
-func newBlockID(number int) string {
-	return base64.StdEncoding.EncodeToString(fmt.Appendf(nil, "%05d-%.24s", number, rand.Text()))
+// newBlockID returns one that no other request has, so that a late one replaces no part.
+func newBlockID(u objstore.Upload, number int) string {
+	length := ownBlockID
+	if _, text, ok := strings.Cut(u.ID, "-"); ok {
+		length, _ = strconv.Atoi(text) // Begin has written it
+	}
+	id := make([]byte, min(max(length, minBlockID), maxBlockID))
+	rand.Read(id)
+	binary.BigEndian.PutUint16(id, 0x8000|uint16(number)) //nolint:gosec // it is at most MaxParts; the high bit keeps it from being text
+	return base64.StdEncoding.EncodeToString(id)
 }
 
 // PutPart implements objstore.Bucket. The receipt is the block's ID.
 func (b *bucket) PutPart(ctx context.Context, u objstore.Upload, number int, source *io.SectionReader) (string, error) {
-	h, id := http.Header{}, newBlockID(number)
+	h, id := http.Header{}, newBlockID(u, number)
 	_, _, err := call(ctx, b.http.Retry, h, func(ctx context.Context) (blockblob.StageBlockResponse, error) { //nolint:bodyclose // the SDK has
 		return withBody(ctx, source, h, func(body *objhttp.Body) (blockblob.StageBlockResponse, error) {
 			return b.blob(u.Key).StageBlock(ctx, id, body, nil)
@@ -137,7 +163,7 @@ func (b *bucket) CopyPart(ctx context.Context, u objstore.Upload, number int, fr
 	if err != nil {
 		return "", err
 	}
-	h, id := http.Header{copySourceHeader: {source}, sourcePrefix + "Range": {objstore.ByteRange(e)}}, newBlockID(number)
+	h, id := http.Header{copySourceHeader: {source}, sourcePrefix + "Range": {objstore.ByteRange(e)}}, newBlockID(u, number)
 	require(h, sourcePrefix, onFrom)
 	_, err = change(ctx, b, h, func(ctx context.Context) (blockblob.StageBlockFromURLResponse, error) {
 		return b.blob(u.Key).StageBlockFromURL(ctx, id, source, nil)

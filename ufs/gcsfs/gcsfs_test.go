@@ -32,6 +32,9 @@ func suiteOf(c *testenv.Cloud) ufstest.Cloud {
 	return ufstest.Cloud{
 		Cloud: c, Opener: Open,
 		Takes: func(path string) bool { return ufskind.GCS().CheckName(path) == nil },
+		Links: func(target string) []ufstest.Marked {
+			return []ufstest.Marked{{Name: "gcsfuse_symlink_target", Value: target}, {Data: target, Name: "goog-reserved-file-is-symlink", Value: "true"}}
+		},
 		Tune: func(s ufs.Store, pageSize int) {
 			b := s.(*store).bucket
 			if b.PageSize = int32(pageSize); c.Emulator != nil {
@@ -47,6 +50,15 @@ func TestConformance(t *testing.T) {
 		c = testenv.StartFakeGCS(t)
 	}
 	suiteOf(c).Run(t)
+	if c.Emulator == nil {
+		return
+	}
+	for name, test := range map[string]func(*testing.T, *testenv.Cloud){"Folders": testFolders, "Classes": testClasses, "RenameKeepsAll": testRenameKeepsAll} {
+		t.Run(name, func(t *testing.T) {
+			defer c.Intercept(nil)
+			test(t, c)
+		})
+	}
 }
 
 // A key file is exchanged for tokens, also after it was replaced, and a refusal names the permission.
@@ -59,7 +71,9 @@ func TestKeyFile(t *testing.T) {
 			fmt.Fprintf(w, `{"access_token":%q,"expires_in":3600}`, account)
 			return
 		}
-		seen <- r.Header.Get("Authorization") + " " + r.Header.Get("X-Goog-User-Project")
+		if strings.HasSuffix(r.URL.Path, "/o") {
+			seen <- r.Header.Get("Authorization") + " " + r.Header.Get("X-Goog-User-Project")
+		}
 		http.Error(w, `{"error":{"message":"no","errors":[{"reason":"forbidden"}]}}`, http.StatusForbidden)
 	}))
 	defer server.Close()

@@ -1,6 +1,8 @@
 package gcsfs
 
 import (
+	"cmp"
+	"encoding/json"
 	"mime"
 	"net/http"
 	"net/url"
@@ -32,6 +34,25 @@ type object struct {
 	Disposition  string            `json:"contentDisposition,omitempty"`
 	CacheControl string            `json:"cacheControl,omitempty"`
 	Metadata     map[string]string `json:"metadata,omitempty"`
+
+	ACL        []grant `json:"acl,omitempty"`
+	CustomTime string  `json:"customTime,omitempty"`
+}
+
+type grant struct {
+	Entity string `json:"entity"`
+	Role   string `json:"role"`
+}
+
+// The metadata of a symbolic link: the target as gcsfuse stores it, and the flag by which gcloud, Storage Transfer
+// Service and later versions of gcsfuse say that the bytes are the target.
+const targetMetadata, linkMetadata = "gcsfuse_symlink_target", "goog-reserved-file-is-symlink"
+
+const standard = "STANDARD"
+
+// isCold reports whether a storage class bills a minimum duration.
+func isCold(class string) bool {
+	return class == "NEARLINE" || class == "COLDLINE" || class == "ARCHIVE"
 }
 
 func (o *object) described() objstore.Object {
@@ -39,9 +60,11 @@ func (o *object) described() objstore.Object {
 	if o.Size != nil {
 		d.Size = *o.Size
 	}
-	if o.Class != "STANDARD" {
+	if o.Class != standard {
 		d.Class = o.Class
 	}
+	d.Link = o.Metadata[targetMetadata]
+	d.HoldsLink = d.Link == "" && strings.EqualFold(o.Metadata[linkMetadata], "true")
 	return d
 }
 
@@ -53,16 +76,14 @@ func (o *object) content() map[string]*string {
 	}
 }
 
-// properties returns them as headers. Metadata whose name no header can have is left out.
+// properties returns them as headers.
 func (o *object) properties() http.Header {
 	h := http.Header{"Last-Modified": {o.Created.UTC().Format(http.TimeFormat)}}
 	set := func(name, value string) {
 		if !httpguts.ValidHeaderFieldValue(value) {
 			value = mime.BEncoding.Encode("UTF-8", value)
 		}
-		if httpguts.ValidHeaderFieldName(name) {
-			h.Set(name, value)
-		}
+		h.Set(name, value)
 	}
 	for name, field := range o.content() {
 		if *field != "" {
@@ -72,18 +93,38 @@ func (o *object) properties() http.Header {
 	if key, _, _ := strings.Cut(o.KMSKey, "/cryptoKeyVersions/"); key != "" {
 		h.Set(objstore.KMSKeyHeader, key)
 	}
+	if d := o.described(); d.Class != "" {
+		h.Set(objstore.ClassHeader, d.Class)
+	}
+	other := object{Class: o.Class, CustomTime: o.CustomTime, Metadata: make(map[string]string)}
 	for name, value := range o.Metadata {
-		set(objstore.MetaPrefix+name, value)
+		if httpguts.ValidHeaderFieldName(name) {
+			set(objstore.MetaPrefix+name, value)
+		} else {
+			other.Metadata[name] = value
+		}
+	}
+	for name, part := range map[string]object{objstore.OtherHeader: other, objstore.ACLHeader: {ACL: o.ACL}} {
+		text, _ := json.Marshal(part) //nolint:errchkjson // it was JSON
+		h.Set(name, string(text))
 	}
 	return h
 }
 
-// newObject returns one with these properties, in the bucket's own storage class. Those that only S3 knows are left out.
+// newObject returns one with these properties. Those that only S3 knows are left out.
 func newObject(key string, properties http.Header) (*object, error) {
 	if properties.Get(objstore.TagsHeader) != "" {
 		return nil, errs.Errorf(errs.Unsupported, "objects of Cloud Storage have no tags").WithHint("use metadata instead")
 	}
 	o := &object{Name: key, MD5: properties.Get("Content-Md5"), Metadata: make(map[string]string)}
+	for _, name := range []string{objstore.OtherHeader, objstore.ACLHeader} {
+		if err := json.Unmarshal([]byte(cmp.Or(properties.Get(name), "{}")), o); err != nil {
+			return nil, errs.E(errs.Internal, "", "", err)
+		}
+	}
+	if class := properties.Get(objstore.ClassHeader); class == standard || isCold(class) {
+		o.Class = class
+	}
 	for name, field := range o.content() {
 		*field = properties.Get(name)
 	}

@@ -9,6 +9,7 @@ import (
 	"io"
 	"net/http"
 	"slices"
+	"strings"
 
 	"golang.org/x/sync/errgroup"
 
@@ -38,11 +39,11 @@ func (*bucket) Begin(context.Context, string, http.Header, bool) (string, error)
 }
 
 // PutPart implements objstore.Bucket. The receipt ends the part's key. It is new each time, so that a
-// late request replaces no part.
+// late request replaces no part. Parts are in the standard class, which bills no minimum duration.
 func (b *bucket) PutPart(ctx context.Context, u objstore.Upload, number int, body *io.SectionReader) (receipt string, err error) {
 	err = b.Repeat(ctx, func() error {
 		receipt = fmt.Sprintf("%d-%.8s", number, rand.Text())
-		w, err := b.Put(ctx, b.partPrefix(u)+receipt, body, nil, objstore.Condition{Absent: true})
+		w, err := b.Put(ctx, b.partPrefix(u)+receipt, body, http.Header{objstore.ClassHeader: {standard}}, objstore.Condition{Absent: true})
 		if err == nil && w.ETag == "" {
 			return objstore.ErrNoResult
 		}
@@ -70,12 +71,42 @@ func (b *bucket) Complete(ctx context.Context, u objstore.Upload, receipts []str
 		sources, err = b.join(ctx, u, sources)
 	}
 	if err == nil {
-		w, err = b.compose(ctx, b.http.Attempt, o, sources, c)
+		w, err = b.assemble(ctx, u, o, sources, c)
 	}
 	if errors.Is(err, errs.NotFound) {
 		err = objstore.UploadLost(errors.New("a part is gone"))
 	}
 	return w, err
+}
+
+// assemble makes an object of at most maxSources. A compose keeps their class, so a cold object is a rewrite of it.
+func (b *bucket) assemble(ctx context.Context, u objstore.Upload, o *object, sources []source, c objstore.Condition) (w objstore.Written, err error) {
+	if o.Class == "" {
+		o.Class, err = b.classOfBucket(ctx, u)
+	}
+	if err != nil {
+		return w, err
+	} else if !isCold(o.Class) {
+		o.Class = standard
+		return b.compose(ctx, b.http.Attempt, o, sources, c)
+	}
+	if sources, err = b.join(ctx, u, sources); err != nil {
+		return w, err
+	}
+	return b.rewrite(ctx, sources[0].Name, o, objstore.Condition{}, c)
+}
+
+// classOfBucket returns the default class. The roles for objects may not ask for it, but see it in a part without bytes.
+func (b *bucket) classOfBucket(ctx context.Context, u objstore.Upload) (string, error) {
+	if known := b.defaultClass.Load(); known != nil {
+		return *known, nil
+	}
+	probe := &object{Name: b.partPrefix(u) + rand.Text(), Type: anyType}
+	made, _, err := b.put(ctx, probe, io.NewSectionReader(strings.NewReader(""), 0, 0), objstore.Condition{})
+	if err == nil {
+		b.defaultClass.Store(&made.Class)
+	}
+	return made.Class, err
 }
 
 // join composes each maxSources of the sources into one.
@@ -84,7 +115,7 @@ func (b *bucket) join(ctx context.Context, u objstore.Upload, sources []source) 
 	all, ctx := errgroup.WithContext(ctx)
 	all.SetLimit(composesAtOnce)
 	for group := range slices.Chunk(sources, maxSources) {
-		o := &object{Name: b.partPrefix(u) + rand.Text(), Type: anyType}
+		o := &object{Name: b.partPrefix(u) + rand.Text(), Type: anyType, Class: standard}
 		joined = append(joined, source{o.Name})
 		all.Go(func() error {
 			_, err := b.compose(ctx, b.http.Retry, o, group, objstore.Condition{})

@@ -19,7 +19,7 @@ import (
 
 func generation(id string) url.Values {
 	if id == "" {
-		return nil
+		return url.Values{}
 	}
 	return url.Values{"generation": {id}}
 }
@@ -27,7 +27,9 @@ func generation(id string) url.Values {
 // Head implements objstore.Bucket.
 func (b *bucket) Head(ctx context.Context, key string, opts objstore.HeadOptions) (objstore.Head, error) {
 	var o object
-	h, err := b.call(ctx, b.http.Retry, request{method: http.MethodGet, path: b.pathOf(key), query: generation(opts.VersionID), operation: ufs.OpHead}, &o)
+	query := generation(opts.VersionID)
+	query.Set("projection", "full") // with the ACL, if the credentials may see it
+	h, err := b.call(ctx, b.http.Retry, request{method: http.MethodGet, path: b.pathOf(key), query: query, operation: ufs.OpHead}, &o)
 	if err != nil {
 		return objstore.Head{}, err
 	} else if o.Name != key || o.Generation == "" || o.Size == nil {
@@ -76,10 +78,17 @@ func (b *bucket) get(ctx context.Context, key string, obj ufs.Object, e block.Ex
 func (b *bucket) List(ctx context.Context, q objstore.Query) (*objstore.Page, error) {
 	query := url.Values{
 		"prefix": {q.Prefix}, "maxResults": {strconv.Itoa(int(q.Most))}, "prettyPrint": {"false"},
-		"fields": {"kind,nextPageToken,prefixes,items(name,generation,size,timeCreated,storageClass)"},
+		"fields": {"kind,nextPageToken,prefixes,items(name,generation,size,timeCreated,storageClass,metadata)"},
+	}
+	hasFolders, err := b.isHierarchical(ctx)
+	if err != nil {
+		return nil, err
 	}
 	if q.Delimited {
 		query.Set("delimiter", "/")
+	}
+	if q.Delimited && hasFolders {
+		query.Set("includeFoldersAsPrefixes", "true")
 	}
 	if q.After != "" { // the start is inclusive, and this sorts right behind it among names that can be read
 		query.Set("startOffset", q.After+"\x01")
@@ -99,10 +108,15 @@ func (b *bucket) List(ctx context.Context, q objstore.Query) (*objstore.Page, er
 	} else if answer.Kind != "storage#objects" {
 		return nil, errs.E(errs.Unavailable, "", "", objstore.ErrNoResult)
 	}
+	answer.Prefixes = slices.DeleteFunc(answer.Prefixes, func(dir string) bool { return dir == q.Prefix }) // its own folder
 	slices.Sort(answer.Prefixes)
 	p := &objstore.Page{Prefixes: answer.Prefixes, Token: answer.Token, More: answer.Token != "", Now: b.http.ServerTime(h)}
 	for i := range answer.Items {
 		p.Objects = append(p.Objects, answer.Items[i].described())
 	}
-	return p, nil
+	if !hasFolders {
+		return p, nil
+	}
+	p.Order = objstore.FolderOrder
+	return p, b.addFolder(ctx, q, p)
 }

@@ -10,6 +10,7 @@ import (
 	"os"
 	"regexp"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"millrace/internal/errs"
@@ -33,6 +34,10 @@ type bucket struct {
 	payer  string // the project that pays for requests, if the bucket's does not
 	http   *objhttp.Client
 	access *access // nil: anonymous
+
+	// These are nil until they are known.
+	layout       atomic.Pointer[layout]
+	defaultClass atomic.Pointer[string]
 }
 
 // Open makes the store of cfg.URI, gs://BUCKET[/PREFIX].

@@ -1,10 +1,12 @@
 package gcsfs
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"encoding/base64"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"hash/crc32"
 	"io"
@@ -12,6 +14,7 @@ import (
 	"net/url"
 	"strings"
 
+	"millrace/internal/errs"
 	"millrace/internal/ufskind"
 	"millrace/ufs"
 	"millrace/ufs/internal/objhttp"
@@ -43,8 +46,11 @@ func (b *bucket) Put(ctx context.Context, key string, source *io.SectionReader, 
 	if err != nil {
 		return objstore.Written{}, err
 	}
-	var made object
-	var h http.Header
+	made, h, err := b.put(ctx, o, source, c)
+	return b.written(&made, h), err
+}
+
+func (b *bucket) put(ctx context.Context, o *object, source *io.SectionReader, c objstore.Condition) (made object, h http.Header, err error) {
 	err = b.http.Attempt(ctx, func() (err error) {
 		body := objhttp.NewBody(source)
 		r, err := b.uploadOf(ctx, o, body, c)
@@ -53,7 +59,7 @@ func (b *bucket) Put(ctx context.Context, key string, source *io.SectionReader, 
 		}
 		return body.End(err)
 	})
-	return b.written(&made, h), err
+	return made, h, err
 }
 
 func (b *bucket) written(o *object, h http.Header) objstore.Written {
@@ -83,14 +89,19 @@ func (b *bucket) uploadOf(ctx context.Context, o *object, body *objhttp.Body, c 
 	}, err
 }
 
-// Copy implements objstore.Bucket. A rewrite takes several requests if the server has to move the bytes.
+// Copy implements objstore.Bucket.
 func (b *bucket) Copy(ctx context.Context, from, to string, properties http.Header, onFrom, onTo objstore.Condition) (objstore.Written, error) {
 	o, err := newObject(to, properties)
 	if err != nil {
 		return objstore.Written{}, err
 	}
+	return b.rewrite(ctx, from, o, onFrom, onTo)
+}
+
+// rewrite takes several requests if the server has to move the bytes.
+func (b *bucket) rewrite(ctx context.Context, from string, o *object, onFrom, onTo objstore.Condition) (objstore.Written, error) {
 	r := request{
-		method: http.MethodPost, path: b.pathOf(from) + "/rewriteTo/b/" + b.name + "/o/" + escape(to), document: o, operation: ufs.OpCopy,
+		method: http.MethodPost, path: b.pathOf(from) + "/rewriteTo/b/" + b.name + "/o/" + escape(o.Name), document: o, operation: ufs.OpCopy,
 		query: require(require(o.keyAs("destinationKmsKeyName"), ifGeneration, onTo), "ifSourceGenerationMatch", onFrom),
 	}
 	for {
@@ -109,7 +120,13 @@ func (b *bucket) Copy(ctx context.Context, from, to string, properties http.Head
 
 // Delete implements objstore.Bucket.
 func (b *bucket) Delete(ctx context.Context, key string, c objstore.Condition) error {
-	r := request{method: http.MethodDelete, path: b.pathOf(key), query: require(url.Values{}, ifGeneration, c), operation: ufs.OpDelete}
-	_, err := b.call(ctx, b.http.Attempt, r, nil)
+	var err error
+	if c.Tag != folderTag {
+		r := request{method: http.MethodDelete, path: b.pathOf(key), query: require(url.Values{}, ifGeneration, c), operation: ufs.OpDelete}
+		_, err = b.call(ctx, b.http.Attempt, r, nil)
+	}
+	if strings.HasSuffix(key, "/") && (err == nil || errors.Is(err, errs.NotFound)) {
+		err = cmp.Or(b.deleteFolder(ctx, key), err)
+	}
 	return err
 }

@@ -155,7 +155,7 @@ func classify(status int, code string) (errs.Kind, string) {
 	case "SecondLevelDomainForbidden", "PathStyleDomainForbidden", "InvalidPathAccess":
 		return errs.Invalid, "this server wants the bucket in the host's name: set the option path_style=false"
 	case "InvalidObjectState":
-		return errs.Unsupported, "the object is archived: restore it first"
+		return errs.Archived, "the object is archived: restore it first"
 	case "PermanentRedirect", "TemporaryRedirect", "AuthorizationHeaderMalformed", "IllegalLocationConstraintException":
 		return errs.Invalid, "the bucket is in another region: set the option region"
 	}

@@ -8,6 +8,7 @@ import (
 	"maps"
 	"net/http"
 	"net/http/httptest"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -30,7 +31,12 @@ type Cloud struct {
 	// Tune gives a store pages of so many entries, and no pauses between attempts unless the bucket is real.
 	Tune  func(s ufs.Store, pageSize int)
 	Takes func(path string) bool
+	// Links returns the objects that the cloud's other tools store for a symbolic link.
+	Links func(target string) []Marked
 }
+
+// Marked is an object with metadata.
+type Marked struct{ Data, Name, Value string }
 
 const cloudPageSize = 10
 
@@ -129,6 +135,8 @@ func (c Cloud) Run(t *testing.T) {
 	})
 	t.Run("Parts", func(t *testing.T) { testParts(t, c.Fixture(t).Writing(t, nil)) })
 	t.Run("Properties", func(t *testing.T) { testProperties(t, c.Fixture(t).Writing(t, nil)) })
+	t.Run("Links", c.testLinks)
+	t.Run("Order", c.testOrder)
 	if c.Emulator == nil {
 		return
 	}
@@ -218,6 +226,53 @@ func testProperties(t *testing.T, w Writing) {
 	Must(t, err)
 	if got := maps.Collect(m.Headers()); !maps.Equal(got, d.Headers) {
 		t.Errorf("the properties are %v, want %v", got, d.Headers)
+	}
+}
+
+// The links of other tools are known from a listing and from a lookup, also after a rename.
+func (c Cloud) testLinks(t *testing.T) {
+	const target = "../blobs/3f9a"
+	w := c.Fixture(t).Writing(t, nil)
+	want := map[string]string{w.Create(t, "plain", target).Path: ""}
+	for _, link := range c.Links(target) {
+		d := NewDraft("new")
+		d.Headers = map[string]string{"x-amz-meta-" + link.Name: link.Value}
+		info, err := w.Rename(t.Context(), w.Write(t, d, ufs.Absent, link.Data), NewDraft(link.Name), ufs.Absent)
+		Must(t, err)
+		want[info.Path] = target
+	}
+	listed, found := make(map[string]string), make(map[string]string)
+	for info, err := range w.List(t.Context(), "", ufs.ListOptions{}) {
+		Must(t, err)
+		one, err := w.Stat(t.Context(), info.Path)
+		Must(t, err)
+		listed[info.Path], found[info.Path] = info.Link, one.Link
+	}
+	if !maps.Equal(listed, want) || !maps.Equal(found, want) {
+		t.Errorf("the links are listed as %v and found as %v, want %v", listed, found, want)
+	}
+}
+
+// Names whose order in UTF-16 is another one come in byte order, across pages and from any start.
+func (c Cloud) testOrder(t *testing.T) {
+	f := c.Fixture(t)
+	var names []string
+	for _, first := range []string{"a", "Ａ", "😀"} {
+		for _, rest := range []string{"", "1", "（1）", "（2）", "🙂", "🙃1"} {
+			names = append(names, first+rest)
+		}
+	}
+	f.PutMany(t, len(names), func(i int) (string, []byte) { return names[i], []byte("x") })
+	w := f.Writing(t, nil)
+	for i, after := range append([]string{""}, names...) {
+		var got []string
+		for info, err := range w.List(t.Context(), "", ufs.ListOptions{Recursive: true, After: after}) {
+			Must(t, err)
+			got = append(got, info.Path)
+		}
+		if !slices.Equal(got, names[i:]) {
+			t.Errorf("after %q come %q", after, got)
+		}
 	}
 }
 

@@ -51,6 +51,24 @@ func (x *Index) Import(ctx context.Context, info ufs.Info) (*manifest.Line, erro
 	return x.Get(info.Path), nil
 }
 
+// NoteLink gives an object that is marked as a link its line, unless it has one. That need not be saved, since the object
+// tells it again.
+func (x *Index) NoteLink(info *ufs.Info) {
+	old := x.Get(info.Path)
+	if old != nil && old.Tag == info.Tag {
+		return
+	}
+	l := manifest.NewLine(info.Path, syscall.S_IFLNK, info.Link, attr.Change{})
+	if l.Tag = info.Tag; old != nil {
+		l.ChangedNs = old.ChangedNs
+	}
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	if l.Check() == nil && admit(l) {
+		x.lines.apply(l)
+	}
+}
+
 // parseMetadata returns the S_IFMT bits of what an object stands for; 0 if it has no attributes.
 func parseMetadata(headers map[string]string) (kind uint32, c attr.Change) {
 	number := func(name string) *uint32 {

@@ -118,7 +118,7 @@ func (x *Index) fetch(ctx context.Context, store ufs.Store) (ufs.Info, *table, e
 
 // IsLasting reports whether an error of an index needs an operator.
 func IsLasting(err error) bool {
-	return slices.Contains([]errs.Kind{errs.Permission, errs.ReadOnly, errs.Invalid, errs.Unsupported, errs.NoSpace, errs.Corrupt}, errs.KindOf(err))
+	return slices.Contains([]errs.Kind{errs.Permission, errs.ReadOnly, errs.Invalid, errs.Unsupported, errs.Archived, errs.NoSpace, errs.Corrupt}, errs.KindOf(err))
 }
 
 func readObject(ctx context.Context, store ufs.Store, info ufs.Info) ([]byte, error) {

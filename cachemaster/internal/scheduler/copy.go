@@ -192,7 +192,7 @@ func (r *jobRun) notCopied(ctx context.Context, worker string, w *work, written 
 		}
 	}
 	changed := kind == errs.Stale || kind == errs.NotFound
-	if changed || kind == errs.Unsupported { // these would count as gone, or as left out
+	if changed { // it would count as gone
 		err = errors.New(err.Error())
 	}
 	// Bytes that were damaged on their way come whole the next time.

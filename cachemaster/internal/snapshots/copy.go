@@ -58,7 +58,7 @@ func (a *attempt) copyFile(ctx context.Context, node *api.TreeNode) error {
 			break
 		}
 		switch kind := errs.KindOf(err); {
-		case try == maxTries, kind == errs.Permission, kind == errs.NoSpace, kind == errs.Unsupported, kind == errs.Invalid, kind == errs.ReadOnly:
+		case try == maxTries, kind == errs.Permission, kind == errs.NoSpace, errors.Is(kind, errs.Unsupported), kind == errs.Invalid, kind == errs.ReadOnly:
 			return err
 		case kind == errs.Stale:
 			if err := a.follow(ctx, node); err != nil {

@@ -2,6 +2,7 @@ package upload
 
 import (
 	"context"
+	"errors"
 	"io"
 
 	"millrace/block"
@@ -49,7 +50,7 @@ func readFailure(err error, ofObject bool) error {
 	switch kind := errs.KindOf(err); {
 	case ofObject && kind == errs.Stale:
 		return errSourceGone
-	case ofObject && (kind == errs.Permission || kind == errs.Unsupported):
+	case ofObject && (kind == errs.Permission || errors.Is(kind, errs.Unsupported)):
 		return err
 	default:
 		return errs.Errorf(errs.Unavailable, "read the file's bytes: %s", err.Error())

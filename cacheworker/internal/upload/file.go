@@ -103,7 +103,7 @@ func (a *attempt) copy(ctx context.Context, d ufs.Draft) (ufs.Info, error) {
 	a.transfer.Finishing(size)
 	info, err := copier.Copy(ctx, ufs.Object{Path: string(source.GetPath()), Tag: string(source.GetTag()), Length: size}, d, a.over)
 	// What is stale may be the key or the source. Sending the bytes tells which.
-	if kind := errs.KindOf(a.note(ctx, err)); kind == errs.Unsupported || kind == errs.Stale || kind == errs.NotFound {
+	if kind := errs.KindOf(a.note(ctx, err)); errors.Is(kind, errs.Unsupported) || kind == errs.Stale || kind == errs.NotFound {
 		return info, cmp.Or(a.compare(ctx), errNoCopy)
 	}
 	return info, err

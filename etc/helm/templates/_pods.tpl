@@ -4,12 +4,17 @@
 {{- define "millrace.pod" -}}
 {{- $ := first . }}{{ $v := index . 2 -}}
 {{- $labels := include "millrace.labels" (slice . 0 2) | fromYaml -}}
+{{- /* AKS gives the account's identity only to pods with this label. */ -}}
+{{- $own := dict "millrace/protocol" (include "millrace.protocol" $) -}}
+{{- if and (has (index . 1) (list "master" "worker")) (hasKey ($.Values.serviceAccount.annotations | default dict) "azure.workload.identity/client-id") -}}
+{{- $_ := set $own "azure.workload.identity/use" "true" -}}
+{{- end -}}
 {{- $annotations := deepCopy ($v.podAnnotations | default dict) -}}
 {{- if eq (len .) 4 }}{{ $_ := set $annotations "checksum/config" (sha256sum (last .)) }}{{ end -}}
 {{- $placement := pick $v "nodeSelector" "tolerations" "affinity" "topologySpreadConstraints" | deepCopy -}}
 {{- if $v.antiAffinity }}{{ $placement = merge $placement (include "millrace.apart" (list $labels $v.antiAffinity) | fromYaml) }}{{ end -}}
 metadata:
-  labels: {{- merge (dict "millrace/protocol" (include "millrace.protocol" $)) $labels ($v.podLabels | default dict) | toYaml | nindent 4 }}
+  labels: {{- merge $own $labels ($v.podLabels | default dict) | toYaml | nindent 4 }}
   annotations: {{- toYaml $annotations | nindent 4 }}
 spec:
   {{- /* Links would set variables that begin with MILLRACE_. */}}

@@ -39,7 +39,7 @@ func Errno(kind errs.Kind) syscall.Errno {
 		return syscall.ENOSPC
 	case errs.Canceled:
 		return syscall.EINTR
-	case errs.Unsupported:
+	case errs.Unsupported, errs.Archived:
 		return syscall.EOPNOTSUPP
 	case errs.ReadOnly:
 		return syscall.EROFS

@@ -66,6 +66,16 @@ type Inheritor interface {
 	Inherit(ctx context.Context, key string, properties http.Header, tags bool, r Request) error
 }
 
+// ACLKeeper is a Bucket that takes no ACLHeader with a write.
+type ACLKeeper interface {
+	// HasACLs is false where it is known that no object has one.
+	HasACLs() bool
+	// SetACL gives a version an ACL, and returns its tag after that. It does nothing to another version.
+	SetACL(ctx context.Context, key, tag, acl string) (string, error)
+	// Move renames an object that has an ACL. The object keeps that, and its tag.
+	Move(ctx context.Context, from, to string, onFrom, onTo Condition) error
+}
+
 // NoBucket marks the cause of a request to a bucket that does not exist, whose kind is errs.Unavailable.
 func NoBucket(cause error) error { return &noBucketError{cause} }
 

@@ -132,7 +132,7 @@ func (s *Store) copyByReading(ctx context.Context, from ufs.Object, to ufs.Draft
 
 // copyWhole copies with one request.
 func (s *Store) copyWhole(ctx context.Context, from ufs.Info, to ufs.Draft, over string, headers http.Header, can Abilities) (ufs.Info, error) {
-	return s.commit(ctx, to, over, from.Size, can, func(onTo Condition) (Written, error) {
+	return s.commit(ctx, to, over, from.Size, headers, can, func(onTo Condition) (Written, error) {
 		onFrom, err := s.require(ctx, can.Source, from.Path, from.Tag)
 		if err != nil {
 			return Written{}, err

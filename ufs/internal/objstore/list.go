@@ -82,12 +82,12 @@ func (l *listing) walk(ctx context.Context, dir string) error {
 		_, err := l.keys(ctx, dir, true)
 		return err
 	}
-	if l.opts.Flat && dir != l.dir && (l.refused || l.order == TreeOrder) {
+	if l.opts.Flat && dir != l.dir && (l.refused || l.byDirectory()) {
 		return l.broken(errs.Unsupported, "the server lists only one directory at a time")
 	}
 	var begun bool
 	var err error
-	flat := l.order != TreeOrder && l.resumesFlat(ctx, dir)
+	flat := !l.byDirectory() && l.resumesFlat(ctx, dir)
 	if flat {
 		begun, err = l.keys(ctx, dir, false)
 	}
@@ -99,6 +99,11 @@ func (l *listing) walk(ctx context.Context, dir string) error {
 		return l.leaveOut(dir, err)
 	}
 	return err
+}
+
+// byDirectory reports whether a recursive list has to go from directory to directory.
+func (l *listing) byDirectory() bool {
+	return l.order == TreeOrder || l.order == FolderOrder && l.opts.Markers
 }
 
 // keys passes over the keys below a directory, those behind a delimiter as
@@ -119,6 +124,12 @@ func (l *listing) keys(ctx context.Context, dir string, delimited bool) (begun b
 		}
 	}
 	defer pages.begin(ctx)()
+	if pages.folders.delimited = delimited; s.cfg.Folders && l.order != TreeOrder && (delimited || l.opts.Markers) {
+		pages.prefetch()
+		if pages.folders.held, err = s.foldersBefore(ctx, pages.query); err != nil {
+			return false, s.cfg.Fail("list", dir, err)
+		}
+	}
 	for {
 		p, err := pages.next()
 		if err != nil {
@@ -254,7 +265,7 @@ func (l *listing) object(ctx context.Context, pages *pages, p *Page, o *Object) 
 		return err
 	}
 	l.last = o.Key
-	if l.opts.After != "" && path <= l.opts.After || ufs.IsTemp(path) || o.Folder {
+	if l.opts.After != "" && path <= l.opts.After || ufs.IsTemp(path) {
 		return nil
 	}
 	dir, marksDir := strings.CutSuffix(rest, "/")

@@ -19,6 +19,8 @@ const (
 	LossyOrder
 	// TreeOrder is that of a walk over directories; see treeorder.go.
 	TreeOrder
+	// FolderOrder is ByteOrder, except that only lists with a delimiter have empty directories.
+	FolderOrder
 )
 
 // orderSample is how many keys CheckOrder looks at.
@@ -83,5 +85,5 @@ func (l *listing) learnOrder(p *Page) bool {
 	}
 	l.order = p.Order
 	l.store.order.Store(int32(p.Order))
-	return p.Order == TreeOrder || l.opts.Recursive && l.opts.After != ""
+	return p.Order == TreeOrder || l.opts.Recursive && (l.opts.After != "" || l.byDirectory())
 }

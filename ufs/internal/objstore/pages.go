@@ -12,7 +12,8 @@ import (
 type pages struct {
 	store   *Store
 	query   Query
-	tree    *treeOrder             // nil: the server lists in byte order
+	tree    *treeOrder // nil: the server lists in byte order
+	folders folders
 	more    bool                   // there is a page behind those that came
 	ahead   *Page                  // came, and is the next; nil: none
 	fetch   func() <-chan pageDone // starts the request of query
@@ -34,6 +35,9 @@ func (p *pages) begin(ctx context.Context) (end func()) {
 		done := make(chan pageDone, 1)
 		go func() {
 			page, err := p.store.bucket.List(ctx, q)
+			if err == nil {
+				err = p.store.readLinks(ctx, page.Objects)
+			}
 			done <- pageDone{page: page, err: err}
 		}()
 		return done
@@ -71,9 +75,7 @@ func (p *pages) peek() (*Page, error) {
 	if done.err != nil {
 		return nil, done.err
 	}
-	if p.query.Delimited && done.page.showFolders() && p.tree == nil {
-		p.tree = &treeOrder{prefix: p.query.Prefix}
-	}
+	p.folders.place(done.page)
 	if p.tree != nil {
 		p.tree.sort(done.page)
 	}

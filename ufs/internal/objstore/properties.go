@@ -18,6 +18,7 @@ import (
 	"millrace/internal/errs"
 	"millrace/internal/s3call"
 	"millrace/ufs"
+	"millrace/ufs/internal/backend"
 )
 
 // The properties of a new object come from three places, of which the later ones win: the
@@ -34,6 +35,11 @@ const (
 	SSEHeader       = "X-Amz-Server-Side-Encryption"
 	KMSKeyHeader    = SSEHeader + "-Aws-Kms-Key-Id"
 	bucketKeyHeader = SSEHeader + "-Bucket-Key-Enabled"
+
+	// These are in the form of their cloud, and only pass from one object to the next: its own ACL, and
+	// the properties that S3 has no header for.
+	ACLHeader   = "Millrace-Acl"
+	OtherHeader = "Millrace-Other"
 )
 
 // EncodeQuery writes a space as %20, since not every server reads "+" as one.
@@ -122,10 +128,13 @@ func typeByName(name string) string {
 }
 
 // inherit reduces the headers of the object at path to what the next version takes over: all
-// its properties if whole is set, and else its content type and its encryption.
+// its properties if whole is set, and else its content type, its encryption and its ACL.
 func (s *Store) inherit(ctx context.Context, path string, h http.Header, whole bool, r Request) (http.Header, error) {
 	count := h.Get(TagsHeader + "-Count")
-	Drop(h, func(name string) bool { return !isKept(name) || !whole && name != TypeHeader && !IsEncryption(name) })
+	Drop(h, func(name string) bool {
+		always := name == TypeHeader || name == ACLHeader || IsEncryption(name)
+		return !always && (!whole || !isKept(name) && name != OtherHeader)
+	})
 	if kind := h.Get(TypeHeader); kind == "binary/octet-stream" || kind == "application/octet-stream" {
 		h.Del(TypeHeader) // what servers and clients say if they were told nothing
 	}
@@ -135,6 +144,18 @@ func (s *Store) inherit(ctx context.Context, path string, h http.Header, whole b
 		}
 	}
 	return h, nil
+}
+
+// keepACL gives a file that was just written the ACL in its headers, unless the write has.
+func (s *Store) keepACL(ctx context.Context, info ufs.Info, headers http.Header) (_ ufs.Info, err error) {
+	b, ok := s.bucket.(ACLKeeper)
+	if acl := headers.Get(ACLHeader); ok && acl != "" {
+		info.Tag, err = b.SetACL(ctx, s.cfg.Key(info.Path), info.Tag, acl)
+	}
+	if err != nil {
+		return ufs.Info{}, backend.Unconfirmed(fmt.Errorf("the file was written, but may have its directory's default ACL in place of its own: %w", err))
+	}
+	return info, nil
 }
 
 var _ ufs.Amender = (*Store)(nil)

@@ -124,27 +124,41 @@ func (s *Store) statRefused(ctx context.Context, path string, noObject, noDir er
 
 // statObject describes the object whose key the path is.
 func (s *Store) statObject(ctx context.Context, path string) (ufs.Info, error) {
-	info, _, err := s.describe(ctx, path)
-	return info, err
+	head, err := s.head(ctx, path, HeadOptions{})
+	if err == nil {
+		err = s.cfg.Fail("stat", path, s.readLink(ctx, &head.Object))
+	}
+	if err != nil {
+		return ufs.Info{}, err
+	}
+	return head.Info(path, head.Now), nil
 }
 
-// describe is statObject that returns the headers of the answer too.
+// describe is statObject that returns the headers of the answer too, and reads no link.
 func (s *Store) describe(ctx context.Context, path string) (ufs.Info, http.Header, error) {
 	return s.describeWith(ctx, path, HeadOptions{})
 }
 
 func (s *Store) describeWith(ctx context.Context, path string, opts HeadOptions) (ufs.Info, http.Header, error) {
-	head, err := s.bucket.Head(ctx, s.cfg.Key(path), opts)
+	head, err := s.head(ctx, path, opts)
 	if err != nil {
-		return ufs.Info{}, nil, s.cfg.Fail("stat", path, err)
-	}
-	if head.Folder {
-		return ufs.Info{}, nil, errs.E(errs.IsDir, "stat", s.cfg.Name(path), nil)
-	}
-	if head.Size == 0 && strings.HasSuffix(path, FolderMark) {
-		return ufs.Info{}, nil, errs.E(errs.NotFound, "stat", s.cfg.Name(path), errors.New("this object marks a directory"))
+		return ufs.Info{}, nil, err
 	}
 	return head.Info(path, head.Now), head.Header, nil
+}
+
+func (s *Store) head(ctx context.Context, path string, opts HeadOptions) (Head, error) {
+	head, err := s.bucket.Head(ctx, s.cfg.Key(path), opts)
+	switch {
+	case err != nil:
+		return head, s.cfg.Fail("stat", path, err)
+	case head.Folder:
+		return head, errs.E(errs.IsDir, "stat", s.cfg.Name(path), nil)
+	case head.Size == 0 && strings.HasSuffix(path, FolderMark):
+		return head, errs.E(errs.NotFound, "stat", s.cfg.Name(path), errors.New("this object marks a directory"))
+	default:
+		return head, nil
+	}
 }
 
 // describeFile is describe, also for credentials that get "access denied" for a missing object.

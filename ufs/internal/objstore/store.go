@@ -10,6 +10,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	lru "github.com/hashicorp/golang-lru/v2"
+
 	"millrace/internal/errs"
 	"millrace/ufs"
 	"millrace/ufs/internal/backend"
@@ -38,6 +40,8 @@ type Config struct {
 	// LateProperties says that an upload gets its properties at its completion. PartsStay says that it
 	// has to be aborted after that too.
 	LateProperties, PartsStay bool
+	// Folders says that there may be objects which are a Folder.
+	Folders bool
 }
 
 // NewConfig returns the defaults for the prefix of a bucket, whose URI has no slash at its end.
@@ -109,10 +113,14 @@ type Store struct {
 	bucket Bucket
 	order  atomic.Int32 // as the last listing has shown
 	kept   keptDirs
+	links  *lru.Cache[linkVersion, string]
 }
 
 // New returns the files of a bucket.
-func New(cfg *Config, b Bucket) *Store { return &Store{cfg: cfg, bucket: b} }
+func New(cfg *Config, b Bucket) *Store {
+	links, _ := lru.New[linkVersion, string](maxKnownLinks) // the size is positive
+	return &Store{cfg: cfg, bucket: b, links: links}
+}
 
 // Forget tells a store that the mark of a directory was removed behind its back.
 func Forget(s *Store, dir string) { s.kept.forget(dir) }

@@ -25,6 +25,9 @@ type Object struct {
 	Modified time.Time
 	Class    string // see ufs.Info
 	Folder   bool   // it stands for the directory of its name
+
+	Link      string // see ufs.Info
+	HoldsLink bool   // its bytes are Link, which the store reads
 }
 
 // Info describes the object as the file at path, as seen at the time now. Its time is the same
@@ -32,7 +35,7 @@ type Object struct {
 func (o *Object) Info(path string, now time.Time) ufs.Info {
 	return ufs.Info{
 		Path: path, Type: ufs.File, Size: o.Size, MTime: o.Modified.Truncate(time.Second),
-		Tag: o.Tag(), Class: o.Class, Unsettled: o.unsettled(now),
+		Tag: o.Tag(), Class: o.Class, Link: o.Link, Unsettled: o.unsettled(now),
 	}
 }
 

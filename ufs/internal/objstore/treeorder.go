@@ -70,16 +70,3 @@ func (o *treeOrder) sort(p *Page) {
 	}
 	p.Objects = slices.DeleteFunc(p.Objects, func(x Object) bool { return !strings.HasPrefix(x.Key, o.prefix) })
 }
-
-// showFolders turns the objects that are a Folder into common prefixes, which are then not in byte order. It
-// reports whether there was one.
-func (p *Page) showFolders() bool {
-	before := len(p.Prefixes)
-	for i := range p.Objects {
-		if o := &p.Objects[i]; o.Folder {
-			p.Prefixes = append(p.Prefixes, o.Key+"/")
-		}
-	}
-	p.Objects = slices.DeleteFunc(p.Objects, func(o Object) bool { return o.Folder })
-	return len(p.Prefixes) > before
-}

@@ -147,7 +147,7 @@ func (s *Store) complete(ctx context.Context, u ufs.Upload, over string, receipt
 	if err != nil {
 		return ufs.Info{}, err
 	}
-	info, err := s.commit(ctx, u.Draft, over, size, can, func(c Condition) (Written, error) {
+	info, err := s.commit(ctx, u.Draft, over, size, headers, can, func(c Condition) (Written, error) {
 		return s.bucket.Complete(ctx, s.upload(u), receipts, size, headers, c)
 	})
 	if errors.Is(err, ufs.ErrUploadLost) || errors.Is(err, errs.Stale) {

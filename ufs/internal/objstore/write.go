@@ -77,14 +77,14 @@ func (s *Store) put(ctx context.Context, d ufs.Draft, over string, headers http.
 	if err != nil {
 		return ufs.Info{}, err
 	}
-	return s.commit(ctx, d, over, size, can, func(c Condition) (Written, error) {
+	return s.commit(ctx, d, over, size, headers, can, func(c Condition) (Written, error) {
 		return s.bucket.Put(ctx, s.cfg.Key(d.Path), io.NewSectionReader(body, 0, size), headers, c)
 	})
 }
 
 // commit has send make the object of d in place of the version over.
 func (s *Store) commit(
-	ctx context.Context, d ufs.Draft, over string, size int64, can Abilities, send func(Condition) (Written, error),
+	ctx context.Context, d ufs.Draft, over string, size int64, headers http.Header, can Abilities, send func(Condition) (Written, error),
 ) (ufs.Info, error) {
 	if err := can.takes(d.Path); err != nil {
 		return ufs.Info{}, err
@@ -113,7 +113,7 @@ func (s *Store) commit(
 	if err != nil {
 		return ufs.Info{}, goneIsStale(err)
 	}
-	return info, nil
+	return s.keepACL(ctx, info, headers)
 }
 
 // confirm describes the object of d after an answer without a strong ETag.

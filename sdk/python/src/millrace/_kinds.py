@@ -74,3 +74,31 @@ VARIABLES = {
         "GOOGLE_|GCE_METADATA_",
     ),
 }
+# How other tools write URIs, and what Millrace binds for them.
+SPELLINGS = [
+    (
+        r"(?:https|abfss?|az|azure)://([^/@]+?)\.(?:blob|dfs)\.([^/@]+)/([^/]+)(.*)",
+        r"abfss://\g<3>@\g<1>.dfs.\g<2>\g<4>",
+    ),
+    (
+        r"wasbs?://([^/@]+@[^/@]+?)\.blob\.(.*)",
+        r"abfss://\g<1>.dfs.\g<2>",
+    ),
+    (
+        r"(?:wasbs?|azure)://(.*)",
+        r"az://\g<1>",
+    ),
+    (
+        r"(?:gcs://|https://storage\.(?:googleapis|cloud\.google)\.com/)(.+)",
+        r"gs://\g<1>",
+    ),
+    (
+        r"https://([^/@]+)\.storage\.googleapis\.com(/.*|)",
+        r"gs://\g<1>\g<2>",
+    ),
+    (
+        r"https://console\.cloud\.google\.com/storage/browser/(?:_details/)?([^;]+).*",
+        r"gs://\g<1>",
+    ),
+]
+SIGNATURE = r'(?i)([?&](?:sig|signature|x-amz-signature|x-goog-signature)=)[^\s"&]*'

@@ -8,7 +8,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, replace
 
 from .._kinds import IDENTIFYING, LOCATING, PATHS, VARIABLES, WRITING
-from .servers import identity_of, server_of
+from .servers import canonical, identity_of, server_of
 
 _NETWORK_VARIABLES = "SSL_CERT_|(?i:(https?|no)_proxy$)"
 
@@ -48,7 +48,7 @@ class Config:
         environ: Mapping[str, str],
     ) -> Config:
         """Return what the arguments of millrace.local mean in an environment."""
-        uri = uri.rstrip("/") if "://" in uri.rstrip("/") else uri
+        uri = canonical(uri)
         given = {k: _text(k, v) for k, v in options.items() if v not in ("", None)}
         writes = given.get("write", "read-only") != "read-only"
         writing = WRITING | {"copies"} if given.get("write") == "back" else WRITING

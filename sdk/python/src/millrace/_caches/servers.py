@@ -5,9 +5,25 @@ import os
 import re
 from collections.abc import Mapping
 from pathlib import Path
+from urllib.parse import unquote
 from xml.etree import ElementTree
 
-from .._kinds import LOCATING, VARIABLES
+from .._kinds import LOCATING, SIGNATURE, SPELLINGS, VARIABLES
+
+
+def canonical(uri: str) -> str:
+    """Return the URI that the program binds for one as people paste it."""
+    if re.search(SIGNATURE, uri) and not uri.startswith(("file:", "hdfs:")):
+        raise ValueError(  # before it is in a process list
+            'credentials do not belong in the URI: leave out all from the "?" on, '
+            "and name a SAS with sas_token_env or sas_token_file"
+        )
+    plain = unquote(re.split("[?#]", uri)[0]) if uri.startswith("https://") else uri
+    for pattern, template in SPELLINGS:
+        if found := re.fullmatch(pattern, plain, re.DOTALL):
+            uri = found.expand(template)
+            break
+    return uri.rstrip("/") if "://" in uri.rstrip("/") else uri
 
 
 def server_of(uri: str, options: Mapping[str, str], environ: Mapping[str, str]) -> str:

@@ -1,0 +1,63 @@
+package objstore
+
+import (
+	"context"
+	"errors"
+	"io"
+
+	"golang.org/x/sync/errgroup"
+
+	"millrace/block"
+	"millrace/internal/errs"
+	"millrace/ufs"
+)
+
+const (
+	// maxLink is the length of the longest target of a link, as in Linux.
+	maxLink = 4095
+	// maxKnownLinks bounds the targets that a store remembers, so that it does not read them for every listing.
+	maxKnownLinks = 64 << 10
+)
+
+type linkVersion struct{ key, tag string }
+
+// readLinks sets Link of the objects whose bytes are the target.
+func (s *Store) readLinks(ctx context.Context, objects []Object) error {
+	var reads errgroup.Group
+	reads.SetLimit(lookupsAtOnce)
+	for i := range objects {
+		if o := &objects[i]; o.HoldsLink {
+			reads.Go(func() error { return s.readLink(ctx, o) })
+		}
+	}
+	return reads.Wait()
+}
+
+// readLink leaves an object a file if its bytes cannot be had. Reading that fails in the same way.
+func (s *Store) readLink(ctx context.Context, o *Object) error {
+	if !o.HoldsLink || o.Size <= 0 || o.Size > maxLink {
+		return nil
+	}
+	version := linkVersion{o.Key, o.Tag()}
+	if target, ok := s.links.Get(version); ok {
+		o.Link = target
+		return nil
+	}
+	body, err := s.bucket.Get(ctx, o.Key, ufs.Object{Tag: version.tag, Length: o.Size}, block.Extent{Length: o.Size})
+	switch errs.KindOf(err) {
+	case errs.NotFound, errs.Stale, errs.Permission, errs.Archived:
+		return nil
+	default:
+		if err != nil {
+			return err
+		}
+	}
+	target := make([]byte, o.Size)
+	_, err = io.ReadFull(body, target)
+	if err = errors.Join(err, body.Close()); err != nil {
+		return errs.Errorf(errs.Unavailable, "read the link %q: %w", o.Key, err)
+	}
+	o.Link = string(target)
+	s.links.Add(version, o.Link)
+	return nil
+}
