@@ -91,6 +91,8 @@ func TestTrackerFailures(t *testing.T) {
 			Sums{Listed: 10, Loaded: 4, Failed: 6},
 			"1 of 1 files failed; the first: /a: keep: no space left",
 		},
+		{"unreadable", Result{Err: errs.Unsupported}, nil, Failed, Sums{Listed: 1, Failed: 1}, Sums{Listed: 10, Failed: 10}, "1 of 1 files failed; the first: /a: not supported"},
+		{"archived", Result{Err: errs.Archived}, nil, Failed, Sums{Listed: 1, Failed: 1}, Sums{Listed: 10, Failed: 10}, "1 of 1 files failed; the first: /a: archived"},
 		{"gone", Result{Err: errs.NotFound}, nil, Succeeded, Sums{Listed: 1, Gone: 1}, Sums{Listed: 10, Gone: 10}, ""},
 		{
 			"short",

@@ -177,7 +177,7 @@ func TestWatchOneFile(t *testing.T) {
 // and neither are the first ones that may not be read while others are read.
 func TestWatchArchived(t *testing.T) {
 	t.Parallel()
-	for _, kind := range []errs.Kind{errs.Unsupported, errs.Permission} {
+	for _, kind := range []errs.Kind{errs.Archived, errs.Permission} {
 		synctest.Test(t, func(t *testing.T) {
 			s := &moody{files: []string{"a", "b", "c", "d"}, locked: map[string]error{"a": kind, "b": kind, "c": kind}}
 			w, store, log := watched(t, s)

@@ -14,6 +14,8 @@ import (
 	"millrace/internal/must"
 	"millrace/internal/testenv"
 	"millrace/internal/testmode"
+	"millrace/ufs"
+	"millrace/ufs/gcsfs"
 )
 
 // filesBelow returns the contents of the files in a tree, by their paths.
@@ -89,4 +91,50 @@ func TestClouds(t *testing.T) {
 	}
 	u.run("copy", from, "/native/tree")
 	want(t, "/native/tree", tree)
+}
+
+// TestLinksOfGcsfuse reads links that no listing has shown before, in each mode, and changes them.
+func TestLinksOfGcsfuse(t *testing.T) {
+	t.Parallel()
+	segments, err := os.MkdirTemp("/var/tmp", "millrace") //nolint:usetesting // t.TempDir may be a tmpfs, which is refused
+	must.OK(t, err)
+	t.Cleanup(func() { must.OK(t, os.RemoveAll(segments)) })
+	gcs := testenv.StartFakeGCS(t)
+	u := newUpOf(t, "file://"+t.TempDir(), []string{"MILLRACE_WORKER_DURABLE_DIR=" + segments}, true, "--ufs-opt", "write=through")
+	u.start()
+	for _, mode := range []string{"read-only", "through", "back"} {
+		uri, options := gcs.NewURI(), maps.Clone(gcs.Options)
+		options["write"] = "through"
+		store, err := gcsfs.Open(t.Context(), ufs.Config{URI: uri, Options: options})
+		must.OK(t, err)
+		w, _ := ufs.As[ufs.Writer](store)
+		for name, target := range map[string]string{"blobs/3f9a": "", "v1/config": "../blobs/3f9a", "stable": "v1", "latest": "stable", "next": "v1"} {
+			d, data := ufs.Draft{Path: name}, "weights"
+			if target != "" {
+				d.Headers, data = map[string]string{"x-amz-meta-gcsfuse_symlink_target": target}, ""
+			}
+			_, err := w.Put(t.Context(), d, ufs.Absent, strings.NewReader(data), int64(len(data)))
+			must.OK(t, err)
+		}
+		must.OK(t, store.Close())
+		path := "/" + mode
+		u.run("ufs", "add", path, uri, "--ufs-opt", "write="+mode, "--ufs-opt", "anonymous=true", "--ufs-opt", "endpoint="+options["endpoint"])
+		if got := u.run("cat", path+"/latest/config") + " " + u.run("ls", path+"/next"); got != "weights config\n" {
+			t.Errorf("%s: the commands print %q", mode, got)
+		}
+		dir := u.MountPoint + path
+		if mode != "read-only" {
+			must.OK(t, errors.Join(os.Rename(dir+"/v1/config", dir+"/v1/moved"), os.Remove(dir+"/next"), os.WriteFile(dir+"/next", []byte("file"), 0o644)))
+			u.run("flush", path)
+			must.OK(t, os.Rename(dir+"/v1/moved", dir+"/v1/config"))
+			if got := u.run("cat", path+"/next"); got != "file" {
+				t.Errorf("%s: what has replaced a link reads as %q", mode, got)
+			}
+		}
+		target, err := os.Readlink(dir + "/latest/config")
+		data, failed := os.ReadFile(dir + "/latest/config")
+		if target != "../blobs/3f9a" || string(data) != "weights" {
+			t.Errorf("%s: the link leads to %q with %q: %v, %v", mode, target, data, err, failed)
+		}
+	}
 }

@@ -126,6 +126,8 @@ func TestDefaults(t *testing.T) {
 		{"-f values-stateful.yaml", "free_share", 0},
 		{`--set-json worker.tiers=[{"medium":"ssd","size":"1Gi","hostPath":"/c","options":{"free_share":0.05}}]`, "free_share = 0.05\n", 1},
 		{"", "DAC_OVERRIDE", 0},
+		{"", "azure.workload.identity", 0},
+		{`--set-json serviceAccount.annotations={"azure.workload.identity/client-id":"1"}`, `azure.workload.identity/use: "true"`, 2},
 		{"-f values-native.yaml", `["ufs","apply","/scratch","native:","copies=3","quota_bytes=500GiB"]`, 1},
 		// All that a checkpoint passes through is stopped last: master, worker, gateway, plugin and mounter.
 		{"", "priorityClassName: system-node-critical", 5},

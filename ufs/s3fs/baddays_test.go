@@ -57,7 +57,7 @@ func TestKinds(t *testing.T) {
 		{"throttled", http.StatusServiceUnavailable, "SlowDown", errs.Throttled, ""},
 		{"throttled otherwise", http.StatusTooManyRequests, "TooManyRequests", errs.Throttled, ""},
 		{"unavailable", http.StatusInternalServerError, "InternalError", errs.Unavailable, ""},
-		{"archived", http.StatusForbidden, "InvalidObjectState", errs.Unsupported, "restore"},
+		{"archived", http.StatusForbidden, "InvalidObjectState", errs.Archived, "restore"},
 		{"bucket", http.StatusNotFound, codeNoSuchBucket, errs.Unavailable, "bucket does not exist"},
 	} {
 		t.Run(tc.name, func(t *testing.T) {

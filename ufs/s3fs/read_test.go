@@ -113,7 +113,7 @@ func TestReadLies(t *testing.T) {
 		{"bad key", part, errs.Permission, func(w http.ResponseWriter, _ *http.Request) { answerError(w, 403, "InvalidAccessKeyId", "no") }},
 		{"bad signature", part, errs.Permission, func(w http.ResponseWriter, _ *http.Request) { answerError(w, 403, "SignatureDoesNotMatch", "no") }},
 		{"another region", part, errs.Invalid, func(w http.ResponseWriter, _ *http.Request) { answerError(w, 301, "PermanentRedirect", "no") }},
-		{"archived", part, errs.Unsupported, func(w http.ResponseWriter, _ *http.Request) { answerError(w, 403, "InvalidObjectState", "no") }},
+		{"archived", part, errs.Archived, func(w http.ResponseWriter, _ *http.Request) { answerError(w, 403, "InvalidObjectState", "no") }},
 		{"no S3 at all", part, errs.Invalid, func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusTeapot) }},
 	} {
 		t.Run(tc.name, func(t *testing.T) {

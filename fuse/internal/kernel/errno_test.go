@@ -78,7 +78,7 @@ func TestFaultLog(t *testing.T) {
 
 // TestFaultLogArchived: EOPNOTSUPP is logged where it keeps a program from reading a file.
 func TestFaultLogArchived(t *testing.T) {
-	err := errs.E(errs.Unsupported, "get", "s3://b/d/x", errors.New("InvalidObjectState"))
+	err := errs.E(errs.Archived, "get", "s3://b/d/x", errors.New("InvalidObjectState"))
 	for op, want := range map[string]bool{"read": true, "open": true, "getxattr": false, "setattr": false} {
 		var out strings.Builder
 		if st := NewFaultLog(slog.New(slog.NewTextHandler(&out, nil))).Status(op, "/d/x", err); st != gofuse.ENOTSUP {

@@ -86,3 +86,16 @@ def test_accounts_of_other_clouds_have_their_own_caches():
     assert not first.serves(of("two", "s3cret"))
     assert first.serves(of("one", "rotated"))
     assert not first.satisfies(of("one", "rotated"))
+
+
+def test_pasted_urls_are_those_that_the_program_binds():
+    def of(uri):
+        return Config.of(uri, {}, {}, {}).uri
+
+    lake = "abfss://box@acct.dfs.core.windows.net/a b"
+    assert of("https://acct.blob.core.windows.net/box/a%20b/?x=y") == lake
+    assert of("wasbs://box@acct.blob.core.windows.net/a b") == lake
+    assert of("gcs://box/50%25") == "gs://box/50%25"
+    with pytest.raises(ValueError, match="credentials do not belong") as refusal:
+        of("https://acct.blob.core.windows.net/box?sv=1&sig=s3cret")
+    assert "s3cret" not in str(refusal.value)
