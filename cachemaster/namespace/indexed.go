@@ -331,7 +331,7 @@ func (l *linkWalk) resolveListed(ctx context.Context, asked string, opts *ufs.Li
 }
 
 // describeListed shows a link to a directory as a link that is not followed, which keeps its place in the order. A
-// recursive list leaves it out.
+// recursive list leaves it out, unless it asks for it.
 func (l *linkWalk) describeListed(ctx context.Context, dir string, f *File, q *listQuery) (shown bool, _ error) {
 	p, _ := nspath.Rel(f.Path, string(l.mount.Path))
 	if isIndex, err := l.searchListed(ctx, dir, p, &f.Info, &q.opts); isIndex || err != nil {
@@ -344,10 +344,11 @@ func (l *linkWalk) describeListed(ctx context.Context, dir string, f *File, q *l
 	}
 	listed.Attr, listed.Size = new(*f.Info.Attr), 0
 	listed.Attr.Followed = false
-	if f.Info = listed; q.opts.Recursive && q.leftOut != nil {
+	f.Info, shown = listed, !q.opts.Recursive || q.dirLinks
+	if !shown && q.leftOut != nil {
 		q.leftOut(ufs.LeftOut{Path: f.Path, Err: errs.Errorf(errs.Unsupported, "it is a symbolic link to a directory")})
 	}
-	return !q.opts.Recursive, nil
+	return shown, nil
 }
 
 // MayHaveAttr is false for a name of a bucket that neither a tree nor the attribute index knows. It

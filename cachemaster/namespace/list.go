@@ -379,7 +379,7 @@ func (w *walk) dir(p string) bool {
 // mount yields what the mount m has below p, with the nested mounts that sort before its last
 // file; it returns those that are left.
 func (w *walk) mount(p string, m fsm.Mount, rel string, nested []string) (left []string, ok bool) {
-	q := listQuery{opts: ufs.ListOptions{Recursive: true, Want: w.part.Want, Markers: w.part.Markers}, nested: nested, leftOut: w.leftOut}
+	q := listQuery{opts: ufs.ListOptions{Recursive: true, Want: w.part.Want, Markers: w.part.Markers}, dirLinks: w.part.DirLinks, nested: nested, leftOut: w.leftOut}
 	if p == w.root {
 		q.opts.Prefix = w.part.Prefix
 	}

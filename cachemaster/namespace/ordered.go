@@ -23,6 +23,8 @@ type Part struct {
 	Want   int    // how many entries the caller takes; 0: all
 	// Markers asks for the markers of directories too. One may come although it is not behind After.
 	Markers bool
+	// DirLinks asks a recursive list for the symbolic links to directories too, as links that are not followed.
+	DirLinks bool
 }
 
 // check refuses what is no part of a list of dir.

@@ -32,7 +32,8 @@ type listQuery struct {
 	// as left out, and they make a missing directory an empty one.
 	nested []string
 	// leftOut is as in Namespace.Files.
-	leftOut func(ufs.LeftOut)
+	leftOut  func(ufs.LeftOut)
+	dirLinks bool // see Part
 }
 
 // ufsProvider answers from an under-store, through the metadata cache.

@@ -119,6 +119,11 @@ func TestLinksOfGcsfuse(t *testing.T) {
 		must.OK(t, store.Close())
 		path := "/" + mode
 		u.run("ufs", "add", path, uri, "--ufs-opt", "write="+mode, "--ufs-opt", "anonymous=true", "--ufs-opt", "endpoint="+options["endpoint"])
+		u.run("ufs", "add", path+"-cold", uri, "--ufs-opt", "anonymous=true", "--ufs-opt", "endpoint="+options["endpoint"])
+		u.run("copy", path+"-cold", "/copy-"+mode)
+		if target, err := os.Readlink(u.MountPoint + "/copy-" + mode + "/latest"); target != "stable" {
+			t.Errorf("the copy of a link to a directory leads to %q: %v", target, err)
+		}
 		if got := u.run("cat", path+"/latest/config") + " " + u.run("ls", path+"/next"); got != "weights config\n" {
 			t.Errorf("%s: the commands print %q", mode, got)
 		}

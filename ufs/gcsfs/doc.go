@@ -7,6 +7,8 @@
 // The parts of an upload are hidden objects at the store's root, which the completion composes (parts.go).
 // Resumable uploads would take them only in order, and those of the XML API take no conditions.
 //
+// In a hierarchical bucket, the folders of empty directories stand in for their marks (folders.go).
+//
 // Invariants:
 //   - Opening asks nothing of the network.
 //   - Tokens are sent only over https or to loopback.

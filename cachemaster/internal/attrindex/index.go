@@ -83,26 +83,6 @@ func (x *Index) own(key string) *manifest.Line {
 	return l
 }
 
-// HasLinks reports whether there may be some below a directory. It is false for nil.
-func (x *Index) HasLinks(dir string) bool {
-	if x == nil {
-		return false
-	}
-	prefix := ufs.Join(dir, "")
-	return x.hasLinks(prefix) || x.others.hasLinks(prefix)
-}
-
-func (x *Index) hasLinks(prefix string) (has bool) {
-	x.mu.RLock()
-	defer x.mu.RUnlock()
-	x.lines.Ascend(fsm.Path(prefix), func(p fsm.Path, l *manifest.Line) bool {
-		below := strings.HasPrefix(string(p), prefix)
-		has = below && l.Link != ""
-		return below && !has
-	})
-	return has || x.checked.IsZero()
-}
-
 // State says when the object was last looked up, and whether there are no lines.
 func (x *Index) State() (checked time.Time, empty bool) {
 	empty = x.others.isEmpty()

@@ -70,16 +70,6 @@ func (s *others) covering(key string) iter.Seq2[*other, string] {
 	}
 }
 
-// hasLinks reports whether any has a link whose key begins with prefix.
-func (s *others) hasLinks(prefix string) bool {
-	for o, there := range s.covering(prefix) {
-		if o.hasLinks(there) {
-			return true
-		}
-	}
-	return slices.ContainsFunc(s.all(), func(o *other) bool { return o.Outer == "" && strings.HasPrefix(o.Dir, prefix) && o.hasLinks("") })
-}
-
 // remove takes a name from the inner indexes, and returns the line that the binding's own gets for it. An outer
 // index is never written, so its line is overridden by one that says nothing.
 func (s *others) remove(removal *manifest.Line) *manifest.Line {

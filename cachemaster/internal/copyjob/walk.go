@@ -101,8 +101,7 @@ func (w walker) give(ctx context.Context, n *node) bool {
 	}
 	dir := n.key
 	at, bound := w.Namespace.PlaceOf(w.path(dir))
-	plain := bound && !keepsAttr(at.Mount) && !w.Namespace.Index(at.Mount).HasLinks(at.Path) // a recursive list lacks links to directories
-	plain = plain && (w.account == nil || w.Namespace.Index(at.Mount) == nil)                // and their modes
+	plain := bound && !keepsAttr(at.Mount) && (w.account == nil || w.Namespace.Index(at.Mount) == nil) // a recursive list lacks the modes of directories
 	first, err := w.page(ctx, dir, "", plain && w.Namespace.MountBelow(w.path(dir), "") == "")
 	if err == nil && at.Mount.Native == nil {
 		err = w.findNested(ctx, n, first)
@@ -249,7 +248,7 @@ func (w walker) pages(ctx context.Context, dir string, p page, use func(*node) b
 func (w walker) page(ctx context.Context, dir, after string, recursive bool) (p page, err error) {
 	list, part := w.Namespace.Ordered, namespace.Part{After: after, Want: dirPage}
 	if recursive {
-		list, part.Want, part.Markers = w.Namespace.Files, bucketPage, true
+		list, part.Want, part.Markers, part.DirLinks = w.Namespace.Files, bucketPage, true, true
 	}
 	err = w.retry(ctx, func() (transient error) {
 		p = page{recursive: recursive, manifests: make(map[string]*node)}

@@ -243,10 +243,10 @@ func (s *survey) checkHeld(ctx context.Context, p string) error {
 	if f, err := s.stat(ctx, p); err != nil || f.Info.Version() != ufs.DirVersion {
 		return err
 	}
-	// Recursive lists lack the empty directories of a file system, and links to directories.
-	seen, byDir := 0, namespace.IsFileSystem(s.mount) || s.Namespace.Index(s.mount).HasLinks(p)
+	// Recursive lists lack the empty directories of a file system.
+	seen, byDir := 0, namespace.IsFileSystem(s.mount)
 	for dirs := []string{absolute(s.mount, p)}; len(dirs) > 0; dirs = dirs[1:] {
-		list := s.Namespace.Files(ctx, dirs[0], namespace.Part{Markers: true}, func(ufs.LeftOut) {})
+		list := s.Namespace.Files(ctx, dirs[0], namespace.Part{Markers: true, DirLinks: true}, func(ufs.LeftOut) {})
 		if byDir {
 			list = s.Namespace.Children(ctx, dirs[0], func(ufs.LeftOut) {})
 		}

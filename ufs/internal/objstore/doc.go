@@ -16,7 +16,8 @@
 //     makes the directory a exist. Bytes that it holds are no file.
 //
 // An empty object with keys below it ("a" beside "a/b") is such a mark too, and
-// so is an empty object "a_$folder$", which is not shown, and one that its cloud calls a folder. Any other byte is a
+// so is an empty object "a_$folder$", which is not shown, and one that its cloud calls a folder (folders.go).
+// An object may be marked as a symbolic link, which is for the namespace to follow (links.go). Any other byte is a
 // part of a name: spaces, "%", "+", "?", "\", control characters, bytes that are
 // no UTF-8. Nothing is normalized: "é" in two encodings is two files.
 //
