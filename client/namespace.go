@@ -16,8 +16,8 @@ import (
 	"millrace/api"
 	"millrace/client/internal/leader"
 	"millrace/internal/errs"
-	"millrace/internal/ufskind"
 	"millrace/internal/longcall"
+	"millrace/internal/ufskind"
 )
 
 // subtreeTimeout is how long a call that walks a tree may go without progress. Masters of earlier

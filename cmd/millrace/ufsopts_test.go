@@ -78,7 +78,7 @@ func TestPythonKnowsTheKinds(t *testing.T) {
 	spellings := "# How other tools write URIs, and what Millrace binds for them.\nSPELLINGS = [\n"
 	for _, k := range ufskind.All() {
 		for _, s := range k.Spellings {
-			spellings += fmt.Sprintf("    (\n        r\"%s\",\n        r\"%s\",\n    ),\n", s.Pattern, strings.NewReplacer("${", `\g<`, "}", ">").Replace(s.URI))
+			spellings += "    (\n        r\"" + s.Pattern + "\",\n        r\"" + strings.NewReplacer("${", `\g<`, "}", ">").Replace(s.URI) + "\",\n    ),\n"
 		}
 	}
 	golden(t, "../../sdk/python/src/millrace/_kinds.py", []byte(text+variables+"}\n"+spellings+"]\nSIGNATURE = r'"+redact.Signature+"'\n"))

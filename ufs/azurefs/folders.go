@@ -66,7 +66,7 @@ func (b *bucket) kindByListing(ctx context.Context) (int32, error) {
 	got, err := b.listBlobs(ctx, options, false)
 	if err == nil && len(got.entries) > 0 {
 		return flat, nil // unless listBlobs has seen otherwise
-	} else if err == nil {
+	} else if err == nil || isRefusal(err) { // an ACL may close a directory below
 		options.Include.Permissions = true
 		_, err = b.listBlobs(ctx, options, true)
 	}

@@ -47,7 +47,7 @@ func (id *identity) bearer(ctx context.Context) (string, error) {
 		return "", nil
 	}
 	token, r := id.current(ctx)
-	if time.Until(token.ExpiresOn) > 0 {
+	if r == nil || time.Until(token.ExpiresOn) > 0 {
 		return "Bearer " + token.Token, nil
 	}
 	select {

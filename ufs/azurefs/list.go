@@ -22,7 +22,9 @@ func (b *bucket) List(ctx context.Context, q objstore.Query) (*objstore.Page, er
 		if err != nil {
 			return nil, err
 		}
-		if next == nil || *next == at || len(p.Objects)+len(p.Prefixes) > 0 { // addFolder needs to know whether there is anything
+		if p.Order == objstore.TreeOrder && !q.Delimited && q.After != "" { // the caller learns to ask in another way
+			return p, nil
+		} else if next == nil || *next == at || len(p.Objects)+len(p.Prefixes) > 0 { // addFolder needs to know whether there is anything
 			return p, b.addFolder(ctx, q, p)
 		}
 		at, most = *next, b.PageSize

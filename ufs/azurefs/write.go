@@ -142,7 +142,7 @@ func newBlockID(u objstore.Upload, number int) string {
 	}
 	id := make([]byte, min(max(length, minBlockID), maxBlockID))
 	rand.Read(id)
-	binary.BigEndian.PutUint16(id, 0x8000|uint16(number)) //nolint:gosec // it is at most MaxParts; the high bit keeps it from being text
+	binary.BigEndian.PutUint16(id, 0x8000|uint16(number)) // the high bit keeps it from being text, as the IDs of others are
 	return base64.StdEncoding.EncodeToString(id)
 }
 

@@ -35,7 +35,7 @@ func (s *Store) foldersBefore(ctx context.Context, q Query) ([]Object, error) {
 		}
 		lookups.Go(func() error {
 			head, err := s.bucket.Head(ctx, q.After[:i], HeadOptions{})
-			if found[i] = head.Object; errors.Is(err, errs.NotFound) || errors.Is(err, errs.Permission) {
+			if found[i] = head.Object; errors.Is(err, errs.NotFound) || errors.Is(err, errs.Permission) || errors.Is(err, errs.Invalid) {
 				return nil
 			}
 			return err

@@ -69,7 +69,7 @@ func (s *Store) move(ctx context.Context, from ufs.Info, to ufs.Draft, over stri
 		moved, err = took()
 		return info, moved, err
 	} else if err != nil || headers.Get(ACLHeader) == "" {
-		return ufs.Info{}, false, nil //nolint:nilerr // the copy tells
+		return ufs.Info{}, false, nil // the copy tells what is wrong
 	}
 	can, err := s.bucket.Abilities(ctx, Copies)
 	if err := cmp.Or(err, can.takes(to.Path)); err != nil {
