@@ -48,6 +48,9 @@ var (
 	// ErrUnsupported says that this cluster or this under-store does not offer
 	// what was asked for.
 	ErrUnsupported error = errs.Unsupported
+	// ErrArchived says that the object has to be restored in its under-store before it can
+	// be read. It is ErrUnsupported as well.
+	ErrArchived error = errs.Archived
 	// ErrIncompatible says that the cluster speaks another protocol number. Build the program
 	// again with the SDK of the cluster's version.
 	ErrIncompatible error = errs.Incompatible

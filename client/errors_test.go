@@ -14,7 +14,7 @@ func TestErrorKinds(t *testing.T) {
 	exported := []error{
 		ErrNotFound, ErrPermission, ErrStale, ErrInvalid, ErrExists, ErrNotDir, ErrIsDir, ErrNotEmpty, ErrNoSpace, ErrNotLeader,
 		ErrCorrupt, ErrUnavailable, ErrThrottled, ErrTimeout, ErrCanceled, ErrUnsupported, ErrReadOnly, ErrNotCached, ErrBusy, ErrInternal,
-		ErrCrossStore, ErrIncompatible,
+		ErrCrossStore, ErrIncompatible, ErrArchived,
 	}
 	kinds := 0
 	for kind := errs.Unknown + 1; kind.String() != errs.Unknown.String(); kind++ {
@@ -26,8 +26,12 @@ func TestErrorKinds(t *testing.T) {
 				found++
 			}
 		}
-		if found != 1 {
-			t.Errorf("an error of the kind %q is of %d exported kinds, want 1", kind, found)
+		want := 1
+		if kind == errs.Archived { // and ErrUnsupported
+			want = 2
+		}
+		if found != want {
+			t.Errorf("an error of the kind %q is of %d exported kinds, want %d", kind, found, want)
 		}
 	}
 	if kinds != len(exported) {

@@ -42,7 +42,7 @@ func TestKindNumbers(t *testing.T) {
 		{errs.CrossStore, 21, "cannot be renamed"},
 		{errs.Incompatible, 22, "incompatible version"},
 		{errs.Archived, 23, "archived"},
-		{errs.Kind(23), 23, "unknown error"}, // of a later release
+		{errs.Kind(24), 24, "unknown error"}, // of a later release
 	} {
 		if uint16(tc.kind) != tc.number {
 			t.Errorf("%v has number %d, want %d", tc.kind, tc.kind, tc.number)
