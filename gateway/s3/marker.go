@@ -61,7 +61,7 @@ func (s *Server) openMarker(ctx context.Context, c *call, b *binding) (opened, e
 		return opened{}, noSuchKey(c.key)
 	case b.stores.inS3(p) && e.Inode() == nil:
 		if m, err := s.headMarker(ctx, c, e); !errors.Is(err, errNotForwarded) {
-			return opened{m, true}, err
+			return opened{File: m, inS3: true, described: true}, err
 		}
 	}
 	if !e.Writable {

@@ -17,10 +17,9 @@ const (
 	headerSSEContext = "x-amz-server-side-encryption-context"
 )
 
-// metadata returns the headers that are stored with an object. Only objects in S3 and files
-// in the cluster's tree have any.
+// metadata returns the headers that are stored with an object.
 func (f opened) metadata(ctx context.Context, o client.MetadataOptions) (map[string]string, error) {
-	if d, ok := f.File.(describer); ok && (f.inS3 || f.Entry().Inode() != nil) {
+	if d, ok := f.File.(describer); ok && f.described {
 		return d.Metadata(ctx, o)
 	}
 	return nil, nil //nolint:nilnil // it has none

@@ -15,6 +15,8 @@ type opened struct {
 	File
 
 	inS3 bool // it is an object of an S3 server, and no file of the cluster's tree
+	// described says that it has metadata: it is an object of any cloud, or a file of the cluster's tree.
+	described bool
 }
 
 // open opens the file that the request names.
@@ -38,7 +40,8 @@ func (s *Server) open(ctx context.Context, c *call) (opened, error) {
 				if !known {
 					s.ahead.AskedFor(c.account, p)
 				}
-				return opened{f, b.stores.inS3(p) && f.Entry().Inode() == nil}, nil
+				inTree := f.Entry().Inode() != nil
+				return opened{File: f, inS3: b.stores.inS3(p) && !inTree, described: b.stores.inBucket(p) || inTree}, nil
 			}
 			err = errors.Join(moved(p), f.Close())
 		}

@@ -32,6 +32,12 @@ func (all stores) inS3(p string) bool {
 	return m != nil && ufskind.Of(m.URI).S3API
 }
 
+// inBucket reports whether p is in an object store.
+func (all stores) inBucket(p string) bool {
+	m := all.of(p)
+	return m != nil && ufskind.Of(m.URI).Bucket
+}
+
 // isNative reports whether p is in a native under-store.
 func (all stores) isNative(p string) bool {
 	m := all.of(p)

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io/fs"
 	"maps"
+	"net/http"
 	"os"
 	"path/filepath"
 	"slices"
@@ -91,6 +92,35 @@ func TestClouds(t *testing.T) {
 	}
 	u.run("copy", from, "/native/tree")
 	want(t, "/native/tree", tree)
+}
+
+// TestGatewayShowsMetadataOfClouds reads an object of another writer by S3's protocol.
+func TestGatewayShowsMetadataOfClouds(t *testing.T) {
+	t.Parallel()
+	gcs := testenv.StartFakeGCS(t)
+	uri, options := gcs.NewURI(), maps.Clone(gcs.Options)
+	options["write"] = "through"
+	store, err := gcsfs.Open(t.Context(), ufs.Config{URI: uri, Options: options})
+	must.OK(t, err)
+	w, _ := ufs.As[ufs.Writer](store)
+	headers := map[string]string{"content-type": "text/csv", "content-encoding": "br", "x-amz-meta-license": "cc-by"}
+	_, err = w.Put(t.Context(), ufs.Draft{Path: "f", Headers: headers}, ufs.Absent, strings.NewReader("x"), 1)
+	must.OK(t, errors.Join(err, store.Close()))
+	u := newUpOf(t, uri, []string{"MILLRACE_GATEWAY_S3_BUCKETS=box=/"}, false, "--ufs-opt", "anonymous=true", "--ufs-opt", "endpoint="+options["endpoint"])
+	u.start()
+	for _, method := range []string{http.MethodGet, http.MethodHead} {
+		r, err := http.NewRequestWithContext(t.Context(), method, "http://"+u.address("gateway", "s3")+"/box/f", http.NoBody)
+		must.OK(t, err)
+		r.Close = true
+		answer, err := http.DefaultClient.Do(r)
+		must.OK(t, err)
+		must.OK(t, answer.Body.Close())
+		for name, want := range headers {
+			if got := answer.Header.Get(name); got != want {
+				t.Errorf("%s: %s is %q, want %q", method, name, got, want)
+			}
+		}
+	}
 }
 
 // TestLinksOfGcsfuse reads links that no listing has shown before, in each mode, and changes them.
