@@ -19,6 +19,11 @@ type opened struct {
 	described bool
 }
 
+func openedAt(all stores, p string, f File) opened {
+	inTree := f.Entry().Inode() != nil
+	return opened{File: f, inS3: all.inS3(p) && !inTree, described: all.inBucket(p) || inTree}
+}
+
 // open opens the file that the request names.
 func (s *Server) open(ctx context.Context, c *call) (opened, error) {
 	for tries := 1; ; tries++ {
@@ -40,8 +45,7 @@ func (s *Server) open(ctx context.Context, c *call) (opened, error) {
 				if !known {
 					s.ahead.AskedFor(c.account, p)
 				}
-				inTree := f.Entry().Inode() != nil
-				return opened{File: f, inS3: b.stores.inS3(p) && !inTree, described: b.stores.inBucket(p) || inTree}, nil
+				return openedAt(b.stores, p, f), nil
 			}
 			err = errors.Join(moved(p), f.Close())
 		}
