@@ -1,6 +1,7 @@
 package loadjob
 
 import (
+	"errors"
 	"strings"
 
 	"millrace/internal/errs"
@@ -20,6 +21,14 @@ type Failure struct {
 // LeftOut reports whether the name has no place in a tree of files. Nobody can
 // load it, so that it is no failure of the job and not in its sums.
 func (f Failure) LeftOut() bool { return errs.KindOf(f.Err) == errs.Unsupported }
+
+// AsFailure keeps an error from being taken for a name that is only left out.
+func AsFailure(err error) error {
+	if (Failure{Err: err}).LeftOut() {
+		return errors.New(err.Error())
+	}
+	return err
+}
 
 // Reason returns what went wrong, without the path.
 func (f Failure) Reason() string {

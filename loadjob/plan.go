@@ -194,10 +194,7 @@ func (p *planner) list(ctx context.Context, root string, c Cursor, entries iter.
 		case p.job.MayBeGone && errs.KindOf(err) == errs.NotFound:
 			return nil
 		case err != nil:
-			if (Failure{Err: err}).LeftOut() { // it is the list that is unsupported, not a name in it
-				err = errs.E(errs.Unknown, "", "", errors.New(err.Error()))
-			}
-			p.fail(Failure{Path: root, Err: err})
+			p.fail(Failure{Path: root, Err: AsFailure(err)}) // of the list, not of a name in it
 			return nil
 		case len(p.job.Within) > 0 && !slices.ContainsFunc(p.job.Within, e.meantBy), !p.job.Options.Takes(&e, p.job.Started):
 			continue

@@ -2,7 +2,6 @@ package loadjob
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"sync"
 
@@ -190,10 +189,8 @@ func (t *Tracker) Done(r Result) bool {
 	case kind == errs.NoSpace && t.fill:
 		f.noRoom = true
 	case !f.failed:
-		if f.failed = true; kind == errs.Unsupported { // a file that cannot be read is not a name that is left out
-			r.Err = errors.New(r.Err.Error())
-		}
-		t.failed(Failure{Path: f.cursor.After, Err: r.Err, Place: f.place})
+		f.failed = true
+		t.failed(Failure{Path: f.cursor.After, Err: AsFailure(r.Err), Place: f.place})
 	}
 	if f.left == 0 {
 		t.fileDone(f)

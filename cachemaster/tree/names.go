@@ -11,11 +11,8 @@ import (
 	"millrace/internal/errs"
 )
 
-// Bounds in bytes, as in Linux.
-const (
-	maxName   = 255
-	maxTarget = 4095
-)
+// maxName is the length of the longest name in bytes, as in Linux.
+const maxName = 255
 
 // place is a name in a directory, and what has it.
 type place struct {
@@ -152,8 +149,8 @@ func (c *change) make(op *api.TreeMake) (Inode, error) {
 	switch target := op.GetTarget(); {
 	case !slices.Contains(types, op.GetType()):
 		return Inode{}, errs.Errorf(errs.Invalid, "%#o is no type of file", op.GetType())
-	case (op.GetType() == syscall.S_IFLNK) != (len(target) > 0) || len(target) > maxTarget || slices.Contains(target, 0):
-		return Inode{}, errs.Errorf(errs.Invalid, "the target of a link needs 1 to %d bytes, none of them NUL", maxTarget)
+	case (op.GetType() == syscall.S_IFLNK) != (len(target) > 0) || len(target) > attr.MaxLink || slices.Contains(target, 0):
+		return Inode{}, errs.Errorf(errs.Invalid, "the target of a link needs 1 to %d bytes, none of them NUL", attr.MaxLink)
 	}
 	n := c.newInode(at, op.GetType())
 	n.Device, n.Target, n.Opaque, n.ByTarget = op.GetDevice(), op.GetTarget(), op.GetOpaque(), op.GetByTarget()

@@ -12,6 +12,9 @@ import (
 	"time"
 )
 
+// MaxLink is the length of the longest target of a symbolic link, as in Linux.
+const MaxLink = 4095
+
 // Attr is the mode and owner of a file, directory or symbolic link.
 type Attr struct {
 	Mode     uint32 // the lower twelve bits; see also Permissions.StatMode

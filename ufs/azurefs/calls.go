@@ -103,7 +103,11 @@ func change[T any](ctx context.Context, b *bucket, header http.Header, request f
 	if err != nil {
 		return objstore.Written{}, err
 	}
-	return objstore.Written{ETag: response.Header.Get("ETag"), At: b.http.ServerTime(response.Header)}, nil
+	return b.written(response), nil
+}
+
+func (b *bucket) written(response *http.Response) objstore.Written {
+	return objstore.Written{ETag: response.Header.Get("ETag"), At: b.http.ServerTime(response.Header)}
 }
 
 func operationOf(req *http.Request) string {

@@ -37,7 +37,7 @@ func (b *bucket) askDataLake(ctx context.Context, try objhttp.Attempts, method, 
 	if err != nil {
 		return objstore.Written{}, err
 	}
-	return objstore.Written{ETag: x.response.Header.Get("ETag"), At: b.http.ServerTime(x.response.Header)}, nil
+	return b.written(x.response), nil
 }
 
 // HasACLs implements objstore.ACLKeeper.

@@ -99,11 +99,10 @@ func (b *bucket) nameOf(ctx context.Context, key string) (string, error) {
 
 // addFolder shows the folder of an empty directory as its mark.
 func (b *bucket) addFolder(ctx context.Context, q objstore.Query, p *objstore.Page) error {
-	dir, isDir := strings.CutSuffix(q.Prefix, "/")
-	if !isDir || q.Any && p.Order != objstore.TreeOrder || q.After+q.Token != "" || p.More || len(p.Objects)+len(p.Prefixes) > 0 {
+	if !p.IsEmptyDir(q) || q.Any && p.Order != objstore.TreeOrder {
 		return nil
 	}
-	head, err := b.Head(ctx, dir, objstore.HeadOptions{})
+	head, err := b.Head(ctx, strings.TrimSuffix(q.Prefix, "/"), objstore.HeadOptions{})
 	if errors.Is(err, errs.NotFound) || errors.Is(err, errs.Permission) {
 		return nil
 	} else if head.Folder {

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"net/http"
 	"net/url"
-	"strings"
 	"time"
 
 	"millrace/internal/errs"
@@ -53,7 +52,7 @@ func (b *bucket) folderPath(key string) string { return b.path() + "/folders/" +
 
 // addFolder shows the folder of an empty directory as its mark.
 func (b *bucket) addFolder(ctx context.Context, q objstore.Query, p *objstore.Page) error {
-	if !strings.HasSuffix(q.Prefix, "/") || q.After+q.Token != "" || p.More || len(p.Objects)+len(p.Prefixes) > 0 {
+	if !p.IsEmptyDir(q) {
 		return nil
 	}
 	var folder struct {

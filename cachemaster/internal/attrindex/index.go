@@ -26,6 +26,7 @@ import (
 
 	"millrace/cachemaster/fsm"
 	"millrace/cachemaster/internal/manifest"
+	"millrace/internal/attr"
 	"millrace/ufs"
 )
 
@@ -36,8 +37,6 @@ const (
 	// maxBytes bounds the memory of an index, in which a line takes lineBytes beside its texts.
 	maxBytes  = 1 << 30
 	lineBytes = 256
-	// maxLink is the length of the longest target of a link, as in Linux.
-	maxLink = 4095
 )
 
 // Index is safe for concurrent use. Its lines are never changed in place.
@@ -128,7 +127,7 @@ func admit(l *manifest.Line) bool {
 		l.Mode = new(*l.Mode & (syscall.S_ISVTX | 0o777))
 	}
 	kind := l.Kind()
-	return kind == syscall.S_IFREG || kind == syscall.S_IFDIR || kind == syscall.S_IFLNK && len(l.Link) <= maxLink && !strings.Contains(string(l.Link), "\x00")
+	return kind == syscall.S_IFREG || kind == syscall.S_IFDIR || kind == syscall.S_IFLNK && len(l.Link) <= attr.MaxLink && !strings.Contains(string(l.Link), "\x00")
 }
 
 // table is lines by their paths.

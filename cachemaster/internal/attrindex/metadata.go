@@ -35,7 +35,7 @@ func (x *Index) Import(ctx context.Context, info ufs.Info) (*manifest.Line, erro
 	}
 	kind, c := parseMetadata(maps.Collect(metadata.Headers()))
 	var target []byte
-	if kind == syscall.S_IFLNK && info.Size > 0 && info.Size <= maxLink {
+	if kind == syscall.S_IFLNK && info.Size > 0 && info.Size <= attr.MaxLink {
 		if target, err = readObject(ctx, store, info); err != nil {
 			return nil, err
 		}

@@ -26,7 +26,7 @@ type Accounts struct {
 
 func (a Accounts) fail(ctx context.Context, name string, err error) {
 	if err != nil && ctx.Err() == nil {
-		a.Fail(loadjob.Failure{Path: name, Err: asFailure(err)})
+		a.Fail(loadjob.Failure{Path: name, Err: loadjob.AsFailure(err)})
 	}
 }
 

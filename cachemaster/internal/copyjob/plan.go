@@ -231,16 +231,8 @@ func (p *planner) failure(name string, err error) error {
 	if err == nil || namespace.Passing(err) {
 		return err
 	}
-	p.fail(name, asFailure(err))
+	p.fail(name, loadjob.AsFailure(err))
 	return nil
-}
-
-// asFailure keeps an error from being taken for a name that is only left out.
-func asFailure(err error) error {
-	if errs.KindOf(err) == errs.Unsupported {
-		return errors.New(err.Error())
-	}
-	return err
 }
 
 // isLaterName reports whether a file becomes a hard link in the last pass.

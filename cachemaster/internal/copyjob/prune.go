@@ -225,7 +225,7 @@ func (r *removal) one(ctx context.Context, n *node) error {
 		return err
 	case !errors.Is(err, errs.NotEmpty):
 		r.failed = true
-		r.fail(loadjob.Failure{Path: r.target.path(n.key), Err: asFailure(err)})
+		r.fail(loadjob.Failure{Path: r.target.path(n.key), Err: loadjob.AsFailure(err)})
 	}
 	return nil
 }

@@ -11,6 +11,7 @@ import (
 	"millrace/cachemaster/namespace"
 	"millrace/internal/errs"
 	"millrace/internal/nspath"
+	"millrace/loadjob"
 	"millrace/ufs"
 )
 
@@ -221,10 +222,8 @@ func (w walker) failed(dir string, err error) bool {
 		return false
 	case kind == errs.NotFound || kind == errs.NotDir:
 		err = errVanished
-	case kind == errs.Unsupported: // of the listing, not of a name in it
-		err = errors.New(err.Error())
 	}
-	return w.yield(&node{path: w.path(dir), err: err}, nil)
+	return w.yield(&node{path: w.path(dir), err: loadjob.AsFailure(err)}, nil)
 }
 
 // page is a part of a listing.

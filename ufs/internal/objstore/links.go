@@ -8,16 +8,13 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"millrace/block"
+	"millrace/internal/attr"
 	"millrace/internal/errs"
 	"millrace/ufs"
 )
 
-const (
-	// maxLink is the length of the longest target of a link, as in Linux.
-	maxLink = 4095
-	// maxKnownLinks bounds the targets that a store remembers, so that it does not read them for every listing.
-	maxKnownLinks = 64 << 10
-)
+// maxKnownLinks bounds the targets that a store remembers, so that it does not read them for every listing.
+const maxKnownLinks = 64 << 10
 
 type linkVersion struct{ key, tag string }
 
@@ -35,7 +32,7 @@ func (s *Store) readLinks(ctx context.Context, objects []Object) error {
 
 // readLink leaves an object a file if its bytes cannot be had. Reading that fails in the same way.
 func (s *Store) readLink(ctx context.Context, o *Object) error {
-	if !o.HoldsLink || o.Size <= 0 || o.Size > maxLink {
+	if !o.HoldsLink || o.Size <= 0 || o.Size > attr.MaxLink {
 		return nil
 	}
 	version := linkVersion{o.Key, o.Tag()}
@@ -44,13 +41,10 @@ func (s *Store) readLink(ctx context.Context, o *Object) error {
 		return nil
 	}
 	body, err := s.bucket.Get(ctx, o.Key, ufs.Object{Tag: version.tag, Length: o.Size}, block.Extent{Length: o.Size})
-	switch errs.KindOf(err) {
-	case errs.NotFound, errs.Stale, errs.Permission, errs.Archived:
+	if IsConflict(err) || errors.Is(err, errs.Permission) || errors.Is(err, errs.Archived) {
 		return nil
-	default:
-		if err != nil {
-			return err
-		}
+	} else if err != nil {
+		return err
 	}
 	target := make([]byte, o.Size)
 	_, err = io.ReadFull(body, target)

@@ -56,6 +56,11 @@ func (p *Page) Holds(prefix string) (found, known bool) {
 	return found, found || i < len(p.Objects) || j < len(p.Prefixes) || !p.More
 }
 
+// IsEmptyDir reports whether p is all that there is below a directory that q asks for, and has no entry.
+func (p *Page) IsEmptyDir(q Query) bool {
+	return strings.HasSuffix(q.Prefix, "/") && q.After+q.Token == "" && !p.More && len(p.Objects)+len(p.Prefixes) == 0
+}
+
 // continues reports whether a page follows p, and makes q, which asked for p, ask for that.
 func (p *Page) continues(q *Query) bool {
 	if !p.More || p.Token == "" || p.Token == q.Token {
