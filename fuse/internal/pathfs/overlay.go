@@ -53,8 +53,9 @@ func kernelStack(ctx context.Context, pid uint32) []byte {
 		}
 		select {
 		case <-pause.C:
-		case <-ctx.Done():
-			return nil
+		case <-ctx.Done(): // on a busy host the time may have passed while this goroutine did not run
+			stack, _ = os.ReadFile(name)
+			return stack
 		}
 	}
 }
