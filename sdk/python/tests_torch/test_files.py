@@ -35,6 +35,20 @@ def test_each_file_once_an_epoch(client: millrace.Client, context: str | None) -
     assert [n for batch in loader for n in batch] == epochs[0]
 
 
+@pytest.mark.parametrize("workers", [0, 1])
+def test_a_state_has_what_the_loader_has_handed_out(client: millrace.Client, workers: int) -> None:
+    files = FileDataset("/files", None, client)
+    sampler = EpochSampler(files, 8)
+    context = "fork" if workers else None
+    loader = DataLoader(
+        files, batch_sampler=sampler, num_workers=workers, multiprocessing_context=context
+    )
+    states = [sampler.state_dict() for _ in loader]
+    whole = [(0, done) for done in range(1, len(sampler))]
+    assert [(s["epoch"], s["batches"]) for s in states[:-1]] == whole
+    assert (sampler.state_dict()["epoch"], sampler.state_dict()["batches"]) == (1, 0)
+
+
 def test_an_epoch_is_taken_up_again(client: millrace.Client) -> None:
     files = FileDataset("/half-cached", None, client)
     client.load(files.paths[::2])

@@ -1,11 +1,14 @@
 """The sampler of a FileDataset."""
 
+import itertools
 import operator
+import sys
+import traceback
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from torch.utils.data import Sampler, Subset
+from torch.utils.data import DataLoader, Sampler, Subset
 
 from .. import _order
 from ._files import FileDataset
@@ -27,6 +30,26 @@ class _Start:
 class _Pass:
     start: _Start
     batches: int = 0  # yielded since the start
+    handed: int = 0  # requests for a batch on behalf of the training loop, also after the last one
+
+
+class _Requests(Iterator[list[int]]):
+    """Counts how many batches of a pass the training loop has got.
+
+    A DataLoader with workers first takes some batches in advance, in its _reset. Then it asks for
+    one more with each that it hands out.
+    """
+
+    def __init__(self, current: _Pass, batches: Iterator[list[int]]) -> None:
+        self._current, self._batches = current, batches
+
+    def __next__(self) -> list[int]:
+        callers = itertools.islice(traceback.walk_stack(sys._getframe()), 8)
+        self._current.handed += not any(
+            (f.f_globals.get("__name__"), f.f_code.co_name) == (DataLoader.__module__, "_reset")
+            for f, _ in callers
+        )
+        return next(self._batches)
 
 
 class EpochSampler(Sampler[list[int]]):
@@ -96,7 +119,7 @@ class EpochSampler(Sampler[list[int]]):
         if 0 < self._latest.batches == self._batches_after(self._latest.start.samples):
             self._complete(self._latest)
         self._latest = _Pass(self._start)
-        return self._batches(self._latest)
+        return _Requests(self._latest, self._batches(self._latest))
 
     def _batches(self, current: _Pass) -> Iterator[list[int]]:
         current.start.passes += 1
@@ -144,12 +167,12 @@ class EpochSampler(Sampler[list[int]]):
     def state_dict(self, batches: int | None = None) -> dict[str, Any]:
         """Return the position in the epoch, to be saved with a checkpoint.
 
-        batches is how many of this epoch the training has done, including first_batch. Pass it
-        inside a loop over a DataLoader with workers: the default is how many the sampler has
-        yielded, and such a loader takes batches in advance.
+        batches is how many of this epoch the training has done, including first_batch. The
+        default is how many the DataLoader has handed out.
         """
-        start, done = self._latest.start, self._latest.batches
-        if start is not self._start and not batches:  # the pass is complete
+        start, done = self._latest.start, min(self._latest.handed, self._latest.batches)
+        all_done = batches == 0 or (batches is None and done == self._latest.batches)
+        if start is not self._start and all_done:
             start, done = self._start, 0
         elif batches is not None:
             done = operator.index(batches) - start.batches
