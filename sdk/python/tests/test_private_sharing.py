@@ -5,6 +5,7 @@ import errno
 import itertools
 import os
 import pickle
+import shutil
 import signal
 import socket
 import subprocess
@@ -34,6 +35,7 @@ def user(gateway, cluster, tmp_path, monkeypatch):
             monkeypatch.setenv(name, value)
     monkeypatch.setenv("AWS_ENDPOINT_URL", cluster.out_s3.endpoint)
     monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / "caches"))
+    monkeypatch.setenv("XDG_DATA_HOME", str(tmp_path / "data"))
     monkeypatch.delenv("MILLRACE_GATEWAY")
     monkeypatch.chdir(tmp_path)
     monkeypatch.setattr(_address, "_places", lambda: ["host.sock"])
@@ -295,12 +297,19 @@ def test_write_back_is_flushed_and_its_conflicts_are_raised(cluster, uri) -> Non
     assert s3.get_object(Bucket=bucket, Key="last")["Body"].read() == b"last"
 
 
-def test_stop_says_that_changes_stay_pending(uri) -> None:
-    fs = millrace.local(uri, write="back", size="1GiB")
+def test_pending_changes_outlast_a_kill_and_a_cleaner(uri, tmp_path) -> None:
+    among_caches = millrace.PrivateCache(uri).data_dir  # where earlier releases kept them
+    fs = millrace.local(uri, write="back", size="1GiB", directory=among_caches)
     fs.pipe_file("/kept", b"kept")
     os.kill(pid(fs), signal.SIGKILL)
     wait(lambda: pid(fs) is None, "the end of the cache")
     with pytest.raises(OSError, match="keep its directory"):
         fs.stop()
+    reader = millrace.PrivateCache(uri)._handle()
+    fs = millrace.local(uri, write="back", size="1GiB")
+    assert fs.data_dir == reader.directory.path == tmp_path / "data/millrace" / among_caches.name
     assert fs.cat_file("/kept") == b"kept"
+    shutil.rmtree(tmp_path / "caches")
+    assert millrace.local(uri).cat_file("/kept") == b"kept"
     fs.stop()
+    assert millrace.PrivateCache("native:").data_dir.parent == tmp_path / "data/millrace"

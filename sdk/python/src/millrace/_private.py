@@ -34,7 +34,8 @@ class PrivateCache:
 
     uri: str
     directory: str | os.PathLike[str] | None = None
-    """Where the cache lies: by default below ``$XDG_CACHE_HOME`` or ``~/.cache``."""
+    """Where the cache is stored: by default below ``$XDG_CACHE_HOME`` or ``~/.cache``, and with
+    native or write-back files below ``$XDG_DATA_HOME`` or ``~/.local/share``."""
     size: str | None = None
     """How large it may get, such as ``"200GiB"``: by default 80 % of what is free at first."""
     memory: str = _MEMORY

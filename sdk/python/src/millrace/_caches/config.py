@@ -73,6 +73,11 @@ class Config:
         word = re.sub(r"[^A-Za-z0-9.-]+", "-", self.uri.partition("://")[2]).strip("-")[:40]
         return f"{word}-{_digest(self.uri, self.server, self.view)[:12]}"
 
+    @property
+    def keeps_files(self) -> bool:
+        """Whether the data directory can have the only copy of a file."""
+        return self.uri.startswith("native:") or self.writing.get("write") == "back"
+
     def in_environment(self, environ: Mapping[str, str]) -> Config:
         """Return what the same arguments mean in another environment."""
         return self.of(self.uri, self.options | self.writing, self.limits, environ)

@@ -153,6 +153,9 @@ def choose(wanted: Config, named: str | None, environ: Mapping[str, str]) -> Dir
     """Return the directory of a cache. The answer is final only while "starting" is locked."""
     parent = _home(environ) if named is None else Path(named).expanduser()
     own = Directory(parent / wanted.name)
+    safe = Directory(_data_home(environ) / wanted.name)
+    if named is None and safe.owner(environ):
+        return safe
     if own.owner(environ):
         return own
     if named is not None:
@@ -164,7 +167,19 @@ def choose(wanted: Config, named: str | None, environ: Mapping[str, str]) -> Dir
         owner = Directory(path).owner(environ)
         if owner and owner.serves(wanted):
             earlier.append((not (path / "private.json").exists(), bool(owner.writing), path))
-    return Directory(min(earlier)[2]) if earlier else own
+    if earlier:
+        return Directory(min(earlier)[2])
+    return safe if wanted.keeps_files else own
+
+
+def safe_place(directory: Directory, config: Config, environ: Mapping[str, str]) -> Path | None:
+    """Return where a directory among the user's caches, which get deleted, must be renamed to
+    before it keeps files. None if it stays, as it does on another file system."""
+    if not config.keeps_files or directory.path.parent != _home(environ):
+        return None
+    home = _data_home(environ)
+    home.mkdir(mode=0o700, parents=True, exist_ok=True)
+    return home / config.name if home.stat().st_dev == directory.path.stat().st_dev else None
 
 
 def running_caches(environ: Mapping[str, str]) -> dict[Directory, Config]:
@@ -180,9 +195,15 @@ def running_caches(environ: Mapping[str, str]) -> dict[Directory, Config]:
     return found
 
 
-def _home(environ: Mapping[str, str]) -> Path:
-    home = environ.get("XDG_CACHE_HOME") or (environ.get("HOME") or "~") + "/.cache"
+def _home(
+    environ: Mapping[str, str], variable: str = "XDG_CACHE_HOME", default: str = ".cache"
+) -> Path:
+    home = environ.get(variable) or f"{environ.get('HOME') or '~'}/{default}"
     return Path(os.path.expanduser(home)).absolute() / "millrace"
+
+
+def _data_home(environ: Mapping[str, str]) -> Path:
+    return _home(environ, "XDG_DATA_HOME", ".local/share")
 
 
 def _config(record: dict[str, Any]) -> Config | None:

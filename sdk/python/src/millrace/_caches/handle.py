@@ -3,6 +3,7 @@
 import contextlib
 import errno
 import fcntl
+import shutil
 import socket
 from collections.abc import Iterator, Mapping
 from typing import IO
@@ -10,7 +11,7 @@ from typing import IO
 from .. import _address
 from . import process
 from .config import Config
-from .directory import Directory, choose
+from .directory import Directory, choose, safe_place
 
 
 class Handle:
@@ -18,7 +19,14 @@ class Handle:
 
     def __init__(self, config: Config, named: str | None, environ: Mapping[str, str]) -> None:
         self.config, self.named, self.environ = config, named, dict(environ)
-        self.directory = choose(config, named, environ)
+        self._directory = choose(config, named, environ)
+
+    @property
+    def directory(self) -> Directory:
+        """The data directory. Another program may have moved it; see safe_place."""
+        if not self._directory.path.exists():
+            self._directory = choose(self.config, self.named, self.environ)
+        return self._directory
 
     def dial(self) -> socket.socket:
         """Connect to the cache. ConnectionError: it does not run, or another one does."""
@@ -53,10 +61,10 @@ class Handle:
         with contextlib.suppress(FileNotFoundError), directory.locked("starting", fcntl.LOCK_SH):
             if self._can_write(directory.recorded()):
                 return directory.lock("writing", fcntl.LOCK_SH)
-        with self._exclusive() as directory:
+        with self._exclusive():
             if not self._can_write(self._running()):
                 self._restart()
-            return directory.lock("writing", fcntl.LOCK_SH)
+            return self.directory.lock("writing", fcntl.LOCK_SH)
 
     def stop(self) -> None:
         """Stop the cache, if it runs."""
@@ -78,8 +86,8 @@ class Handle:
             directory.path.mkdir(mode=0o700, parents=True, exist_ok=True)
             with directory.locked("starting", fcntl.LOCK_EX):
                 # Another data set may have taken it meanwhile.
-                self.directory = choose(self.config, self.named, self.environ)
-                if self.directory == directory:
+                self._directory = choose(self.config, self.named, self.environ)
+                if self._directory == directory:
                     yield directory
                     return
 
@@ -119,4 +127,9 @@ class Handle:
                 f"the private cache of {config} cannot be started, since this program's "
                 f"configuration leads to {now}: call millrace.local"
             )
+        if self.named is None and (safe := safe_place(self.directory, now, self.environ)):
+            process.stop(self.directory)
+            if not (safe / "up.json").exists():  # a start that failed may have left its log
+                shutil.rmtree(safe, ignore_errors=True)
+            self._directory = Directory(self.directory.path.rename(safe))
         process.start(self.directory, now, self.environ)
