@@ -101,6 +101,7 @@ type Entry struct {
 	Lease         uint64 `protobuf:"varint,97,opt,name=lease,proto3" json:"lease,omitempty"`
 	Holder        uint64 `protobuf:"fixed64,98,opt,name=holder,proto3" json:"holder,omitempty"`                                     // that one; a worker may repeat an answer to a later holder
 	ReadOnlyStore bool   `protobuf:"varint,99,opt,name=read_only_store,json=readOnlyStore,proto3" json:"read_only_store,omitempty"` // it is in a tree that nobody may write, whatever the grants
+	Open          bool   `protobuf:"varint,100,opt,name=open,proto3" json:"open,omitempty"`                                         // the under-store knows that a writer has it open
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -285,6 +286,13 @@ func (x *Entry) GetHolder() uint64 {
 func (x *Entry) GetReadOnlyStore() bool {
 	if x != nil {
 		return x.ReadOnlyStore
+	}
+	return false
+}
+
+func (x *Entry) GetOpen() bool {
+	if x != nil {
+		return x.Open
 	}
 	return false
 }
@@ -2287,7 +2295,7 @@ var File_common_proto protoreflect.FileDescriptor
 
 const file_common_proto_rawDesc = "" +
 	"\n" +
-	"\fcommon.proto\x12\vmillrace.v2\"\x82\x05\n" +
+	"\fcommon.proto\x12\vmillrace.v2\"\x96\x05\n" +
 	"\x05Entry\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\fR\x04path\x12)\n" +
 	"\x04type\x18\x02 \x01(\x0e2\x15.millrace.v2.FileTypeR\x04type\x12\x12\n" +
@@ -2317,7 +2325,8 @@ const file_common_proto_rawDesc = "" +
 	"restricted\x12\x14\n" +
 	"\x05lease\x18a \x01(\x04R\x05lease\x12\x16\n" +
 	"\x06holder\x18b \x01(\x06R\x06holder\x12&\n" +
-	"\x0fread_only_store\x18c \x01(\bR\rreadOnlyStore\"\xc7\x02\n" +
+	"\x0fread_only_store\x18c \x01(\bR\rreadOnlyStore\x12\x12\n" +
+	"\x04open\x18d \x01(\bR\x04open\"\xc7\x02\n" +
 	"\bUFSMount\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
 	"\x04path\x18\x02 \x01(\fR\x04path\x12\x10\n" +

@@ -63,6 +63,8 @@ type Entry struct {
 	// Asked is when the question was sent: of two answers, the one that was asked
 	// for later counts.
 	Asked time.Time `json:"-"`
+
+	open bool // a writer has it open in HDFS
 }
 
 // IsLink reports whether the entry is a symbolic link. Dir and Size describe what it leads to.
@@ -77,6 +79,15 @@ func (e *Entry) CheckBytes() error {
 			WithHint("name the file that it leads to, or read it through a mount")
 	case i != nil && !slices.Contains([]uint32{syscall.S_IFREG, syscall.S_IFDIR, syscall.S_IFLNK}, i.Type):
 		return errs.E(errs.Invalid, "open", e.Path, errors.New("it is a pipe, socket or device")).WithHint("use it through a mount, or copy it with `millrace copy`")
+	}
+	return nil
+}
+
+// CheckComplete returns ErrBusy for a file of which a copy would lack what its writer has not committed yet: a
+// Provisional one, or one that is open for writing in HDFS.
+func (e *Entry) CheckComplete() error {
+	if e.open || e.Provisional() {
+		return errs.E(errs.Busy, "copy", e.Path, errors.New("it is still being written")).WithHint("try again after its close")
 	}
 	return nil
 }

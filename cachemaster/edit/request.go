@@ -94,6 +94,8 @@ func (r *Request) appliesTo(i ufs.Info) error {
 		return errs.NotFound
 	case r.IfVersion != "" && r.IfVersion != i.Tag:
 		return errs.Errorf(errs.Stale, "it no longer has the version %q", r.IfVersion)
+	case r.IfVersion != "" && r.Op == Remove && i.Open: // its tag does not tell what was appended
+		return errs.Errorf(errs.Busy, "another program has it open for writing")
 	}
 	return nil
 }

@@ -5,16 +5,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"path"
-	"slices"
 	"strings"
 
 	"millrace/client"
 	"millrace/internal/errs"
 	"millrace/internal/nspath"
-	"millrace/internal/objmeta"
-	"millrace/internal/ufskind"
 )
 
 // MoveOptions are the options of Move.
@@ -155,10 +151,7 @@ func (m *mover) copyLink(ctx context.Context, e *client.Entry, to string) error 
 }
 
 func (m *mover) copyFile(ctx context.Context, e *client.Entry, to string, exclusive bool, sent func(int64)) error {
-	if e.Provisional() {
-		return errs.E(errs.Busy, "move", e.Path, errors.New("it is still being written")).WithHint("repeat the move after its close")
-	}
-	f, err := m.client.OpenEntry(ctx, e)
+	f, err := openComplete(ctx, m.client, e)
 	if err != nil {
 		return err
 	}
@@ -168,7 +161,7 @@ func (m *mover) copyFile(ctx context.Context, e *client.Entry, to string, exclus
 		return err
 	}
 	o := client.WriteOptions{Exclusive: exclusive}
-	if o.Headers, err = m.headersFor(ctx, f, to); err != nil {
+	if o.Headers, err = headersFor(ctx, m.client, m.mounts, f, to); err != nil {
 		return err
 	}
 	w, err := m.create(ctx, to, o, true) // a rename replaces a link too
@@ -183,25 +176,4 @@ func (m *mover) copyFile(ctx context.Context, e *client.Entry, to string, exclus
 		a.MTime = &e.MTime
 	}
 	return closeWith(w, a)
-}
-
-// headersFor returns the content type, metadata and similar headers of a file that is moved. It refuses a destination
-// that would lose those which cannot be derived from the file.
-func (m *mover) headersFor(ctx context.Context, f *client.File, to string) (map[string]string, error) {
-	if ufskind.Of(mountOf(m.mounts, f.Entry().Path).URI).FileSystem && f.Entry().Inode() == nil {
-		return nil, nil //nolint:nilnil // it has none
-	}
-	all, err := f.Metadata(ctx, client.MetadataOptions{})
-	maps.DeleteFunc(all, func(name, _ string) bool { return !objmeta.IsPortable(name) })
-	if kind := ufskind.Of(mountOf(m.mounts, to).URI); kind.Bucket || kind.Unique {
-		return all, err
-	}
-	for name := range all {
-		key, isMeta := strings.CutPrefix(name, "x-amz-meta-")
-		if isAttr := slices.Contains([]string{"mode", "uid", "gid", "mtime", "xattr"}, key); isMeta && !isAttr || name == "content-encoding" {
-			return nil, errs.E(errs.Unsupported, "move", f.Entry().Path, fmt.Errorf("the destination cannot keep its header %s", name)).
-				WithHint("to give that up, use `millrace copy` and then `millrace rm`")
-		}
-	}
-	return nil, err
 }

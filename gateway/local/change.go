@@ -17,16 +17,17 @@ type change struct {
 	keep, exclusive, dir, parents bool
 	all, into                     bool
 	mark                          string
-	removals                      []removal
+	removals                      []listed
+	like                          listed
 }
 
-// removal is a file as a listing has shown it.
-type removal struct {
+// listed is a file as an entry has shown it.
+type listed struct {
 	path    name
 	version []byte // points into the request's text
 }
 
-func (r *removal) field(s *scanner, key []byte) (err error) {
+func (r *listed) field(s *scanner, key []byte) (err error) {
 	switch string(key) {
 	case "path":
 		r.path, err = s.name()
@@ -69,8 +70,10 @@ func (r *request) changeField(s *scanner, key []byte) (err error) {
 		r.all, err = s.boolean()
 	case "into":
 		r.into, err = s.boolean()
+	case "like":
+		err = s.object(func(key []byte) error { return r.like.field(s, key) })
 	case "entries":
-		r.removals, err = listOf(s, func(e *removal) error { return s.object(func(key []byte) error { return e.field(s, key) }) })
+		r.removals, err = listOf(s, func(e *listed) error { return s.object(func(key []byte) error { return e.field(s, key) }) })
 	default:
 		err = r.file.field(s, key)
 	}

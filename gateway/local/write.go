@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"millrace/client"
+	"millrace/client/transfer"
 	"millrace/internal/access"
 	"millrace/internal/errs"
 	"millrace/internal/fairshare"
@@ -63,7 +64,12 @@ func (t *task) create() error {
 	if t.c.draft != nil {
 		return errs.E(errs.Invalid, "create", p, errors.New("this connection was writing another file"))
 	}
-	w, err := t.c.s.changer.OpenWriter(fairshare.WithUser(t.parent, t.c.user), p, client.WriteOptions{Keep: t.q.keep, Exclusive: t.q.exclusive, IfVersion: t.q.ifVersion})
+	o, err := t.optionsLike(p)
+	if err != nil {
+		return err
+	}
+	o.Keep, o.Exclusive, o.IfVersion = t.q.keep, t.q.exclusive, t.q.ifVersion
+	w, err := t.c.s.changer.OpenWriter(fairshare.WithUser(t.parent, t.c.user), p, o)
 	if err != nil {
 		return err
 	}
@@ -71,6 +77,22 @@ func (t *task) create() error {
 	t.c.s.count.openWrites.Inc()
 	t.c.a.json = fmt.Appendf(t.c.a.json, `{"size":%d}`, w.Size())
 	return nil
+}
+
+// optionsLike returns what a new file at p takes from the one that it is a copy of, which the caller must be able to read.
+func (t *task) optionsLike(p string) (client.WriteOptions, error) {
+	cluster, ok := t.c.s.changer.(sdk)
+	if t.q.like.path == "" || !ok {
+		return client.WriteOptions{}, nil
+	}
+	from := t.lookUpAll(1, func(int) *file { return &file{path: t.q.like.path} })[0]
+	switch {
+	case from.err != nil:
+		return client.WriteOptions{}, from.err
+	case from.e.Dir || from.e.Tag != string(t.q.like.version):
+		return client.WriteOptions{}, errs.E(errs.Stale, "copy", from.e.Path, errors.New("it has another version now"))
+	}
+	return transfer.OptionsLike(t.wait(), cluster.Client, from.e, p)
 }
 
 // onDraft makes an op that works on the connection's file. Each request is authorized anew.

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"cmp"
 	"context"
-	"encoding/xml"
 	"errors"
 	"maps"
 	"net/http"
@@ -114,23 +113,13 @@ func (s *Server) tagsOf(ctx context.Context, f opened) (string, error) {
 		return stored[headerTagging], err
 	}
 	reply, err := s.forward(ctx, s3call.Request{Op: s3call.GetTagging, Path: f.Entry().Path})
-	if errors.Is(err, errNotForwarded) || reply.Status/100 == 4 || reply.Status == http.StatusNotImplemented {
+	switch {
+	case errors.Is(err, errNotForwarded):
 		return "", nil
+	case reply.Status == 0:
+		return "", err
 	}
-	var document struct {
-		Tags []struct {
-			Key   string `xml:"Key"`
-			Value string `xml:"Value"`
-		} `xml:"TagSet>Tag"`
-	}
-	if err == nil {
-		err = xml.Unmarshal(reply.Body, &document)
-	}
-	pairs := make([]string, len(document.Tags))
-	for i, tag := range document.Tags {
-		pairs[i] = encode(tag.Key, false) + "=" + encode(tag.Value, false)
-	}
-	return strings.Join(pairs, "&"), err
+	return reply.Tags()
 }
 
 // changeTagging answers PutObjectTagging and DeleteObjectTagging.

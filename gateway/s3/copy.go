@@ -189,7 +189,7 @@ func (s *Server) copyByCache(ctx context.Context, c *call, job copying, source *
 	if err == nil && outcome == notModified {
 		err = preconditionFailed("x-amz-copy-source-If-None-Match or -If-Modified-Since")
 	}
-	if err := cmp.Or(checkVersion(ctx, f, version), err); err != nil {
+	if err := cmp.Or(checkVersion(ctx, f, version), err, f.Entry().CheckComplete()); err != nil {
 		return nil, err
 	}
 	return job.byCache(f)

@@ -6,6 +6,7 @@ import (
 	"encoding/xml"
 	"errors"
 	"net/http"
+	"path"
 	"slices"
 	"strings"
 
@@ -13,6 +14,7 @@ import (
 
 	"millrace/client"
 	"millrace/internal/errs"
+	"millrace/internal/nspath"
 )
 
 // parallelDeletes is how many objects of one request are deleted at a time.
@@ -79,6 +81,9 @@ func (s *Server) remove(ctx context.Context, c *call, d *deletion) error {
 	if at.root {
 		return nil
 	}
+	if err := s.checkNoLink(ctx, c, at); err != nil {
+		return err
+	}
 	o := client.RemoveOptions{Dir: at.dir, Prune: true}
 	if d.ETag != "" {
 		if o.IfVersion, err = s.matchingTag(ctx, at, d.Key, d.ETag); err != nil {
@@ -89,6 +94,29 @@ func (s *Server) remove(ctx context.Context, c *call, d *deletion) error {
 		return nil
 	}
 	return conditionError(err, client.WriteOptions{IfVersion: o.IfVersion})
+}
+
+// checkNoLink refuses a key that leads through a symbolic link. Listings show such keys, so a recursive delete would
+// otherwise empty the directory that the link leads to.
+func (s *Server) checkNoLink(ctx context.Context, c *call, at place) error {
+	if !at.kind.Links && !at.writeBack {
+		return nil
+	}
+	for dir := path.Dir(at.path); nspath.StrictlyWithin(dir, at.top); dir = path.Dir(dir) {
+		if _, ok := c.plainDirs.Load(dir); ok {
+			continue
+		}
+		switch e, err := s.client.Stat(ctx, dir, client.StatOptions{}); {
+		case isMissing(err):
+		case err != nil:
+			return err
+		case e.IsLink() && e.Dir:
+			return conflict("ObjectParentIsLink", "The key leads through "+dir+", which is a symbolic link. "+
+				"Delete the file by its own key, or the link with `millrace rm`.")
+		}
+		c.plainDirs.Store(dir, true)
+	}
+	return nil
 }
 
 // deleteObjects answers DeleteObjects.

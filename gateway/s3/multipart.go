@@ -29,7 +29,7 @@ func (s *Server) createUpload(ctx context.Context, c *call) error {
 		return markerWithBytes()
 	}
 	headers, err := keptHeaders(c.r.Header, at.inS3)
-	if err != nil {
+	if err := cmp.Or(err, at.checkHeaders(headers)); err != nil {
 		return err
 	}
 	if at.isServers() {

@@ -72,6 +72,9 @@ func (s *Server) store(ctx context.Context, c *call, at place, p *payload, o cli
 	if at.dir {
 		return s.storeMarker(ctx, c, at, p, o.Headers)
 	}
+	if err := at.checkHeaders(o.Headers); err != nil {
+		return version{}, err
+	}
 	// An exclusive open would reserve the name, and others would be told that it exists though
 	// this request may yet fail. In S3 the first to finish wins, so the condition comes last.
 	first := o

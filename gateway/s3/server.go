@@ -12,6 +12,7 @@ import (
 	"net/http"
 	"strconv"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -107,6 +108,8 @@ type call struct {
 	received int64
 	// late are headers that a slow operation has found. They are sent unless the answer has begun.
 	late map[string]string
+	// plainDirs has the directories that a deletion has found to be no links.
+	plainDirs sync.Map
 
 	sig           *signature // nil unless it was verified
 	who           judge.Caller

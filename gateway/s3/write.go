@@ -7,6 +7,7 @@ import (
 
 	"millrace/internal/access"
 	"millrace/internal/errs"
+	"millrace/internal/ufskind"
 )
 
 // maxKey is the length of the longest key, as with S3.
@@ -73,10 +74,12 @@ func (s *Server) dispatchWrite(ctx context.Context, c *call) error {
 // place is where a key is in the namespace.
 type place struct {
 	path   string
+	top    string // the directory of the bucket, or of its under-store if that is further down
 	mount  uint64 // see binding
 	dir    bool   // the key ends with a slash, and so marks a directory
 	root   bool   // that directory is the bound one
 	inS3   bool
+	kind   ufskind.Kind
 	native bool // so it keeps the ETags and parts of uploads
 	// writeBack says that changes go into the cluster's tree. It may differ between two requests.
 	writeBack bool
@@ -108,7 +111,18 @@ func (s *Server) placeOf(ctx context.Context, c *call, key string) (place, error
 	}
 	at.path, err = b.file(name)
 	at.inS3, at.writeBack, at.native = b.stores.inS3(at.path), b.stores.writesBack(at.path), b.stores.isNative(at.path)
+	if m := b.stores.of(at.path); m != nil {
+		at.kind, at.top = ufskind.Of(m.URI), max(m.Path, b.path)
+	}
 	return at, err
+}
+
+// checkHeaders refuses the headers of a new object if the under-store would lose one that matters.
+func (at place) checkHeaders(h map[string]string) error {
+	if err := at.kind.CheckHeaders(h); err != nil {
+		return notImplemented(err.Error() + ". Send the object without it, or to a bucket or a native path.")
+	}
+	return nil
 }
 
 // writeError translates the errors of the SDK that mean something else after a write than

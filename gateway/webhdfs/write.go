@@ -147,7 +147,7 @@ func (w writer) copyInto(ctx context.Context, to *client.Writer, p string) (vers
 	}
 	if !e.Writable {
 		return "", errs.E(errs.ReadOnly, "concatenate", p, nil)
-	} else if e.Provisional() {
+	} else if e.CheckComplete() != nil {
 		return "", beingCreated(p)
 	}
 	from, err := w.client.OpenEntry(ctx, e)

@@ -9,10 +9,13 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"reflect"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/aws/aws-sdk-go-v2/service/s3"
+	"github.com/aws/aws-sdk-go-v2/service/s3/types"
 	"golang.org/x/sys/unix"
 
 	"millrace/client"
@@ -106,6 +109,10 @@ func transfersAreWhole(t *testing.T, u *uploading) {
 	}
 
 	u.putWithMetadata(t, "labels", "{}", map[string]string{"license": "cc-by"})
+	s3API, tags := u.bucket.S3.Client(), []types.Tag{{Key: new("keep for"), Value: new("a+b 1")}}
+	must.OK(t, second(s3API.PutObjectTagging(t.Context(), &s3.PutObjectTaggingInput{
+		Bucket: &u.bucket.Name, Key: new("labels"), Tagging: &types.Tagging{TagSet: tags},
+	})))
 	u.run(t, "sync", "/back")
 	u.refuses(t, "x-amz-meta-license", "mv", "/back/labels", "/dir/")
 	u.run(t, "mv", "/back/labels", "/whole/")
@@ -115,6 +122,11 @@ func transfersAreWhole(t *testing.T, u *uploading) {
 	defer f.Close()
 	if headers, err := f.Metadata(bounded(t), client.MetadataOptions{}); headers["x-amz-meta-license"] != "cc-by" {
 		t.Errorf("the moved object has %v, %v", headers, err)
+	}
+	moved, err := through.bucket.S3.Client().GetObjectTagging(t.Context(), &s3.GetObjectTaggingInput{Bucket: &through.bucket.Name, Key: new("labels")})
+	must.OK(t, err)
+	if !reflect.DeepEqual(moved.TagSet, tags) {
+		t.Errorf("the moved object has the tags %v", moved.TagSet)
 	}
 }
 

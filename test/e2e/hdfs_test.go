@@ -2,13 +2,16 @@ package e2e_test
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"golang.org/x/sync/errgroup"
 
+	"millrace/internal/must"
 	"millrace/internal/testenv"
 	"millrace/internal/testmode"
 )
@@ -56,6 +59,25 @@ func TestHDFS(t *testing.T) {
 		t.Errorf("the replaced file: %q, %v", got, err)
 	}
 	delete(objects, key)
+
+	// HDFS shows a file that is open only up to its last complete block, so a copy would lack the rest.
+	u.run("ufs", "set", "/", "write=through")
+	u.run("ufs", "add", "/local", "file://"+t.TempDir(), "--ufs-opt", "write=through")
+	log, err := client.CreateFile(dir+"/log", 1, blockSize, 0o644)
+	must.OK(t, err)
+	_, err = log.Write(replaced)
+	must.OK(t, errors.Join(err, log.Flush()))
+	for _, command := range [][]string{{"mv", "/log", "/local/"}, {"get", "/log", t.TempDir()}} {
+		if _, err := u.try(command...); !strings.Contains(fmt.Sprint(err), "still being written") {
+			t.Errorf("%s of an open file: %v", command[0], err)
+		}
+	}
+	must.OK(t, testenv.CloseHDFS(log))
+	u.run("mv", "/log", "/local/")
+	if got := u.run("cat", "/local/log"); got != string(replaced) {
+		t.Errorf("the moved file has %q", got)
+	}
+	u.run("ufs", "rm", "/local")
 
 	// Files that nobody has read yet, of which one replica dies.
 	for i := range 4 {

@@ -78,7 +78,7 @@ func (d *Deps) describe(f *namespace.File, withTicket bool, key []byte) (*api.En
 	}
 	e.Type = api.FileType_FILE_TYPE_FILE
 	e.Spread = f.Mount.Options[ufs.OptionPlacement] == ufs.PlacementSpread
-	e.Size, e.StorageClass = f.Info.Size, strings.ToValidUTF8(f.Info.Class, "?")
+	e.Size, e.Open, e.StorageClass = f.Info.Size, f.Info.Open, strings.ToValidUTF8(f.Info.Class, "?")
 	e.BlockSize = t.BlockSize
 	if withTicket {
 		_, e.Ticket = field(b, encoded)

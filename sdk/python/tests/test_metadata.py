@@ -17,6 +17,10 @@ def test_metadata(cluster: Cluster, client: millrace.Client) -> None:
     fs = MillraceFileSystem(cluster.socket)
     assert fs.metadata("/out-s3/described/f") == {"owner": "ann"}
     assert fs.getxattr("/out-s3/described/f", "owner") == "ann"
+    fs.cp("/out-s3/described/f", "/out-s3/described/g")
+    assert fs.metadata("/out-s3/described/g") == {"owner": "ann"}
+    with pytest.raises(OSError, match="cannot keep the header x-amz-meta-owner"):
+        fs.cp("/out-s3/described/f", "/out/described")
     client.write("/out/undescribed", b"x")
     assert client.metadata("/out/undescribed") == client.metadata("/out-s3/described") == {}
     with pytest.raises(FileNotFoundError):

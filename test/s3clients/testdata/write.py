@@ -105,6 +105,30 @@ def test_chunks_with_trailers_and_headers():
         assert {name: head[name] for name in kept} == kept and head["Metadata"]["a"] == "b"
 
 
+def test_a_directory_refuses_headers_that_it_would_lose():
+    at = {"Bucket": "directory", "Key": "described"}
+    s3.put_object(Bucket="bucket", Key="described", Body=b"x", Metadata={"license": "cc-by"})
+    for headers in ({"Metadata": {"license": "cc-by"}}, {"ContentEncoding": "gzip"}):
+        assert code(s3.put_object, **at, Body=b"x", **headers) == "NotImplemented"
+        assert code(s3.create_multipart_upload, **at, **headers) == "NotImplemented"
+    assert code(s3.copy_object, **at, CopySource="bucket/described") == "NotImplemented"
+    assert stored(at) is None
+    s3.put_object(**at, Body=b"x", Metadata={"mtime": "1"}, ContentType="a/b")  # as rclone does
+    assert stored(at) == b"x"
+
+
+def test_a_recursive_delete_follows_no_link():
+    root = Path(ENV["DIRECTORY"], "linked")
+    for name in ("runs/log", "models/7/deep/weights"):
+        s3.put_object(Bucket="directory", Key=f"linked/{name}", Body=b"x")
+    (root / "runs/latest").symlink_to("../models/7")
+    found = keys("directory", "linked/runs/")
+    assert found == ["linked/runs/latest/deep/weights", "linked/runs/log"]
+    answer = s3.delete_objects(Bucket="directory", Delete={"Objects": [{"Key": k} for k in found]})
+    assert [(e["Key"], e["Code"]) for e in answer["Errors"]] == [(found[0], "ObjectParentIsLink")]
+    assert (root / "models/7/deep/weights").exists() and not (root / "runs/log").exists()
+
+
 def test_refusals_change_nothing(at):
     s3.put_object(**at, Body=b"old")
     for want, options in [

@@ -192,12 +192,15 @@ class Client:
     # Writing, where the under-store has write=through or write=back. An entry in place of a path
     # is a condition: StaleFileError if the file is no longer of that version.
 
-    def create(self, path: Path, mode: str = "wb", *, autocommit: bool = True) -> Writer:
+    def create(
+        self, path: Path, mode: str = "wb", *, autocommit: bool = True, like: Entry | None = None
+    ) -> Writer:
         """Open a file to replace it (wb), to append to it (ab), or if the name is free (xb).
 
         Missing directories are made. Without autocommit, close leaves the file to Writer.commit.
+        It gets the mode, metadata and tags of the file like.
         """
-        return Writer(self.pool, _name(path), mode, _version(path), autocommit)
+        return Writer(self.pool, _name(path), mode, _version(path), autocommit, like)
 
     def write(self, path: Path, data: bytes | bytearray | memoryview, mode: str = "wb") -> Entry:
         """Write a file in a mode of create, and return when it is committed."""

@@ -31,7 +31,13 @@ class Writer(io.BufferedIOBase):
     """
 
     def __init__(
-        self, pool: Pool, path: str, mode: str, if_version: str | None, autocommit: bool
+        self,
+        pool: Pool,
+        path: str,
+        mode: str,
+        if_version: str | None,
+        autocommit: bool,
+        like: Entry | None = None,
     ) -> None:
         self._connection: Connection | None = None  # None: committed or discarded
         if mode not in ("wb", "ab", "xb"):
@@ -54,6 +60,7 @@ class Writer(io.BufferedIOBase):
                 keep=mode == "ab",
                 exclusive=mode == "xb",
                 if_version=if_version,
+                like=like and {"path": like.path, "version": like.version},
             )
         self._size: int = answer["size"]
         self._position: int = self._size

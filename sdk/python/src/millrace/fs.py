@@ -217,13 +217,14 @@ class MillraceFileSystem(AbstractFileSystem):  # type: ignore[misc]
         return file if "b" in mode else Text(file, **text)
 
     def _open(
-        self, path: str, mode: str = "rb", autocommit: bool = True, **_: Any
+        self, path: str, mode: str = "rb", autocommit: bool = True, **options: Any
     ) -> File | Writer:
         if mode == "rb":
             return self.client.open_as(ThreadedFile, self._path_of(path))
         if "+" in mode:
             raise io.UnsupportedOperation(f"mode {mode}: a file is open for reading or for writing")
-        return self.client.create(self._path_of(path), mode, autocommit=autocommit)
+        like = options.get("like")
+        return self.client.create(self._path_of(path), mode, autocommit=autocommit, like=like)
 
     def cat_file(
         self, path: str, start: int | None = None, end: int | None = None, **_: Any
@@ -300,7 +301,7 @@ class MillraceFileSystem(AbstractFileSystem):  # type: ignore[misc]
         if entry.is_dir():
             self.makedirs(path2, exist_ok=True)
             return
-        with self.client.open(entry) as source, self.open(path2, "wb") as file:
+        with self.client.open(entry) as source, self.open(path2, "wb", like=entry) as file:
             shutil.copyfileobj(source, file, COPY_STEP)
 
     def mkdir(self, path: str, create_parents: bool = True, **_: Any) -> None:
