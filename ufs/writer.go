@@ -57,6 +57,8 @@ type Draft struct {
 	Amends bool
 	// Appends says that it is that version with bytes behind it, which a store may append in place.
 	Appends bool
+	// SameFile says that a program has written to the file, and not replaced its name. Its other hard links change too.
+	SameFile bool
 	// Type, unless it is 0, has an object store keep Attr in the object's metadata. It is the
 	// S_IFMT bits of what the object stands for.
 	Type uint32
@@ -76,7 +78,8 @@ const Absent = ""
 // Each change of a file names the version that it is meant for, by its tag or by Absent.
 // If the path has something else, nothing is changed and the error is errs.Stale; after
 // another error it may have been made only if that is ErrUnconfirmed or ErrOvertaken. What
-// has returned nil survives a crash, and nobody sees a part of a file.
+// has returned nil survives a crash, and nobody sees a part of a file, unless Draft.Appends or
+// Draft.SameFile has it written in place.
 type Writer interface {
 	// Put makes size bytes of body the file, in place of the version over. Missing
 	// directories are made. body may be read more than once, and not after Put has

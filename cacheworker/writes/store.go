@@ -75,6 +75,7 @@ func (r request) version() ufs.Draft {
 		Path: r.to.Path, ID: r.GetId(), Attr: wire.ToChange(r.GetCommit().GetAttr()),
 		Headers: make(map[string]string), Amends: r.GetBaseLength() > 0 || r.GetAppend() && len(r.GetTag()) > 0,
 	}
+	v.SameFile = v.Amends || r.GetRecover() // which mounts ask for
 	for name, value := range r.GetHeaders() {
 		v.Headers[name] = string(value)
 	}

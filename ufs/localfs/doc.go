@@ -21,10 +21,11 @@
 //
 // In a writable store, Stat and lists of one level show every symbolic link, and
 // attributes (attr.go). A file is written under a hidden name, synced, and renamed
-// (write.go).
+// (write.go). An append, and a write to a file with several hard links, is made in place (inplace.go).
 //
 // Invariants:
-//   - A version is compared and replaced under an flock of its directory (place.go).
+//   - A version is compared and replaced under an flock of its directory (place.go). A write in place
+//     exchanges that for a lock of the file.
 //   - No file is given the setuid or setgid bit.
 //   - Every name is looked up below the root component by component, and the
 //     kernel follows no link (tree.go): one that is swapped in at any moment

@@ -80,10 +80,10 @@ func flush(fd int) error {
 	return err
 }
 
-// lockTimeout bounds the wait for a directory, which our processes hold for a moment only.
+// lockTimeout bounds the wait for a directory, which our processes hold for a moment only, and for a write in place.
 const lockTimeout = 30 * time.Second
 
-// locked calls do while no other process of ours changes the directories of the places.
+// locked calls do while no other process of ours changes the directories of the places, or writes their files in place.
 func locked(ctx context.Context, do func() error, places ...place) error {
 	ids := make(map[place]identity, len(places))
 	for _, p := range places {
@@ -96,21 +96,21 @@ func locked(ctx context.Context, do func() error, places ...place) error {
 	slices.SortFunc(places, func(a, b place) int {
 		return cmp.Or(cmp.Compare(ids[a].inode, ids[b].inode), cmp.Compare(ids[a].device, ids[b].device))
 	})
-	places = slices.CompactFunc(places, func(a, b place) bool { return ids[a] == ids[b] })
-	defer func() {
-		for _, p := range places {
+	dirs := slices.CompactFunc(slices.Clone(places), func(a, b place) bool { return ids[a] == ids[b] })
+	unlock := func() {
+		for _, p := range dirs {
 			_ = unix.Flock(p.dir, unix.LOCK_UN) // closing unlocks too
 		}
-	}()
-	deadline := time.Now().Add(lockTimeout)
-	for _, p := range places {
-		for pause := 50 * time.Microsecond; !tryLock(p.dir, unix.LOCK_EX); pause = min(2*pause, 10*time.Millisecond) {
-			if time.Now().After(deadline) {
-				return errs.E(errs.Busy, "", "", errors.New("another process keeps the directory locked with flock"))
-			}
-			if err := wait.For(ctx, pause); err != nil {
-				return err
-			}
+	}
+	defer unlock()
+	isTaken := func(p place) bool { return !tryLock(p.dir, unix.LOCK_EX) }
+	deadline, pause := time.Now().Add(lockTimeout), 50*time.Microsecond
+	for ; slices.ContainsFunc(dirs, isTaken) || slices.ContainsFunc(places, place.beingWritten); pause = min(2*pause, 10*time.Millisecond) {
+		if unlock(); time.Now().After(deadline) {
+			return errs.E(errs.Busy, "", "", errors.New("another process is still writing the file, or keeps its directory locked with flock"))
+		}
+		if err := wait.For(ctx, pause); err != nil {
+			return err
 		}
 	}
 	if err := ctx.Err(); err != nil {

@@ -95,6 +95,9 @@ func (r *reader) checkVersion() error {
 		return errs.E(errs.Stale, op, r.store.uri(r.obj.Path),
 			fmt.Errorf("the version is %s with %d bytes, not %s with %d", tag, a.size, r.obj.Tag, r.obj.Length))
 	}
+	if a.links > 1 && beingWritten(int(r.f.Fd())) { // it may have bytes of two versions
+		return errs.Wrap(errBeingWritten, op, r.store.uri(r.obj.Path))
+	}
 	return nil
 }
 

@@ -17,7 +17,7 @@ const fresh = unix.AT_STATX_FORCE_SYNC
 
 // shown is the mask of the attributes that statx is asked for.
 const shown = unix.STATX_TYPE | unix.STATX_INO | unix.STATX_SIZE | unix.STATX_MTIME | unix.STATX_CTIME |
-	unix.STATX_MODE | unix.STATX_UID | unix.STATX_GID
+	unix.STATX_MODE | unix.STATX_UID | unix.STATX_GID | unix.STATX_NLINK
 
 // attributes are the result of a stat.
 type attributes struct {
@@ -27,6 +27,7 @@ type attributes struct {
 	mtime, ctime time.Time
 	atime        time.Time // not asked for, since NFS would ask its server for it
 	uid, gid     uint32
+	links        uint32
 }
 
 // identity tells files and directories apart.
@@ -60,7 +61,7 @@ func statAt(dir int, name string, flags int) (attributes, error) {
 		return attributes{}, err
 	}
 	return attributes{
-		mode: uint32(st.Mode), size: int64(st.Size),
+		mode: uint32(st.Mode), size: int64(st.Size), links: st.Nlink,
 		identity: identity{device: unix.Mkdev(st.Dev_major, st.Dev_minor), inode: st.Ino},
 		mtime:    time.Unix(st.Mtime.Sec, int64(st.Mtime.Nsec)), ctime: time.Unix(st.Ctime.Sec, int64(st.Ctime.Nsec)),
 		atime: time.Unix(st.Atime.Sec, int64(st.Atime.Nsec)), uid: st.Uid, gid: st.Gid,
@@ -87,7 +88,7 @@ func fstatAt(dir int, name string, flags int) (attributes, error) {
 	return attributes{
 		mode: st.Mode, size: st.Size, identity: identity{device: st.Dev, inode: st.Ino},
 		mtime: time.Unix(st.Mtim.Unix()), ctime: time.Unix(st.Ctim.Unix()),
-		atime: time.Unix(st.Atim.Unix()), uid: st.Uid, gid: st.Gid,
+		atime: time.Unix(st.Atim.Unix()), uid: st.Uid, gid: st.Gid, links: uint32(st.Nlink),
 	}, nil
 }
 

@@ -60,7 +60,8 @@ func (s *Store) put(ctx context.Context, t *tree, d ufs.Draft, over string, body
 	}
 	c := d.Attr
 	if old.is(unix.S_IFREG) && d.Appends {
-		if info, err = s.appendTo(ctx, t, p, d, over, io.NewSectionReader(body, old.size, size-old.size)); !errors.Is(err, errReplaceIt) {
+		info, err = s.inPlace(ctx, t, p, d, over, func(file *os.File) error { return appendTo(file, d, body, old.size, size) })
+		if !errors.Is(err, errReplaceIt) {
 			return info, err
 		}
 	}
@@ -74,11 +75,20 @@ func (s *Store) put(ctx context.Context, t *tree, d ufs.Draft, over string, body
 		return info, err
 	}
 	defer tmp.discard()
-	if err := s.fill(ctx, tmp, body, size); err != nil {
+	if err := cmp.Or(s.fill(ctx, tmp, body, size), p.outlast(ctx)); err != nil {
 		return info, err
 	}
+	if old.is(unix.S_IFREG) && old.links > 1 && d.SameFile { // only now, since the body may have read from the old version
+		return s.inPlace(ctx, t, p, d, over, func(file *os.File) error { return overwrite(file, d, tmp, size) })
+	}
+	d.Attr = c
+	return s.replace(ctx, t, p, d, over, tmp)
+}
+
+// replace renames a temporary file over the version over at p.
+func (s *Store) replace(ctx context.Context, t *tree, p place, d ufs.Draft, over string, tmp *temp) (info ufs.Info, err error) {
 	tmp.node.stamp(d.ID)
-	if err := cmp.Or(tmp.node.apply(c, true), flush(int(tmp.node)), p.outlast(ctx)); err != nil {
+	if err := cmp.Or(tmp.node.apply(d.Attr, true), flush(int(tmp.node))); err != nil {
 		return info, err
 	}
 	err = locked(ctx, func() error {
@@ -138,7 +148,7 @@ func createTemp(ctx context.Context, p place, private bool) (*temp, error) {
 	}
 	var fd int
 	create := func() (err error) {
-		fd, err = unix.Openat(p.dir, p.name, unix.O_WRONLY|unix.O_CREAT|unix.O_EXCL|unix.O_CLOEXEC, mode)
+		fd, err = unix.Openat(p.dir, p.name, unix.O_RDWR|unix.O_CREAT|unix.O_EXCL|unix.O_CLOEXEC, mode)
 		return err
 	}
 	err := uninterrupted(create)

@@ -1,6 +1,7 @@
 package localfs
 
 import (
+	"context"
 	"errors"
 	"os"
 	"path/filepath"
@@ -12,6 +13,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"millrace/block"
 	"millrace/internal/attr"
 	"millrace/internal/errs"
 	"millrace/ufs"
@@ -213,5 +215,86 @@ func TestAppendKeepsTheInode(t *testing.T) {
 	w.Want(t, info, "12")
 	if got, _ := os.ReadFile(root + "/second"); string(got) != "12" {
 		t.Errorf("its other name has %q", got)
+	}
+}
+
+// linked makes the file f with a second name and a mode.
+func linked(t *testing.T, mode uint32) (w ufstest.Writing, root string, f ufs.Info) {
+	t.Helper()
+	root = t.TempDir()
+	w, _ = writing(t, root)
+	w.Create(t, "f", "the old one")
+	ufstest.Must(t, errors.Join(os.Link(root+"/f", root+"/second"), unix.Chmod(root+"/f", mode)))
+	f, _, err := w.Current(t.Context(), "f")
+	ufstest.Must(t, err)
+	return w, root, f
+}
+
+func TestOverwriteOfAHardLink(t *testing.T) {
+	for sameFile, want := range map[bool]string{true: "new", false: "the old one"} {
+		w, root, old := linked(t, 0o4755)
+		d := ufstest.NewDraft("f")
+		d.SameFile = sameFile
+		info := w.Write(t, d, old.Tag, "new")
+		w.Want(t, info, "new")
+		if got, _ := os.ReadFile(root + "/second"); string(got) != want {
+			t.Errorf("with SameFile %t, its other name has %q", sameFile, got)
+		}
+		if _, id, err := w.Current(t.Context(), "f"); id != d.ID || info.Attr.Mode != 0o755 {
+			t.Errorf("it is of draft %q, with mode %o: %v", id, info.Attr.Mode, err)
+		}
+		wantOnDisk(t, root, "f", "second")
+	}
+}
+
+func TestOverwriteOfALockedHardLink(t *testing.T) {
+	w, root, old := linked(t, 0o644)
+	other, err := os.Open(root + "/second")
+	ufstest.Must(t, err)
+	defer other.Close()
+	ufstest.Must(t, unix.FcntlFlock(other.Fd(), unix.F_OFD_SETLK, &unix.Flock_t{Type: unix.F_RDLCK}))
+	d := ufstest.NewDraft("f")
+	d.SameFile = true
+	if _, err := w.Put(t.Context(), d, old.Tag, strings.NewReader("new"), 3); !errors.Is(err, errs.Busy) {
+		t.Errorf("Put: %v", err)
+	}
+	w.Want(t, old, "the old one")
+	d.Appends = true
+	w.Want(t, w.Write(t, d, old.Tag, "the old one!"), "the old one!")
+}
+
+// during is a body that calls a function when it is read.
+type during func()
+
+func (d during) ReadAt(p []byte, _ int64) (int, error) {
+	d()
+	return copy(p, strings.Repeat("x", len(p))), nil
+}
+
+func TestDuringAWriteInPlace(t *testing.T) {
+	w, _, old := linked(t, 0o4755)
+	d := ufstest.NewDraft("f")
+	d.Appends = true
+	info, err := w.Put(t.Context(), d, old.Tag, during(func() {
+		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
+		defer cancel()
+		if err := w.Try(ctx, "neighbor", ufs.Absent, "x"); err != nil {
+			t.Errorf("a write in the same directory: %v", err)
+		}
+		half, _, err := w.Current(ctx, "second")
+		ufstest.Must(t, err)
+		object := ufs.Object{Path: half.Path, Tag: half.Tag, Length: half.Size}
+		if _, err := w.Read(ctx, object, block.Extent{Length: 1}); !errors.Is(err, errs.Stale) {
+			t.Errorf("a read of the unfinished file: %v", err)
+		}
+		ctx, cancel = context.WithTimeout(ctx, 20*time.Millisecond)
+		defer cancel()
+		if err := w.Remove(ctx, half, false); !errors.Is(err, errs.Timeout) {
+			t.Errorf("a removal has not waited: %v", err)
+		}
+	}), old.Size+1)
+	ufstest.Must(t, err)
+	if w.Want(t, info, "the old onex"); info.Attr.Mode != 0o755 {
+		t.Errorf("its mode is %o", info.Attr.Mode)
 	}
 }
