@@ -21,6 +21,14 @@ func ReadsWhole(s Store) bool {
 	return ok && v.ReadsWhole()
 }
 
+// HasACLs reports whether the objects of a store may have ACLs, which a Copier keeps and a Put under a new name lacks.
+func HasACLs(ctx context.Context, s Store) bool {
+	v, ok := As[interface {
+		HasACLs(ctx context.Context) bool
+	}](s)
+	return ok && v.HasACLs(ctx)
+}
+
 // Locations returns names of a path, in the form of absolute paths, that do not depend on how its
 // store was configured. If a location of one path is at or below a location of another, so is the
 // path itself, also across stores of one kind. The reverse does not hold: a server may have

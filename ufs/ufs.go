@@ -38,8 +38,6 @@ type Info struct {
 	Open bool
 	// Marker says that it describes the object that marks a directory; see ListOptions.Markers.
 	Marker bool
-	// Denied has the permissions of group and others that its mode lacks, in a file system that shows no Attr.
-	Denied uint8
 	// Class is the storage class of an object, unless that is STANDARD.
 	Class string
 	// Link is the target of the symbolic link that the object stands for, where its listing shows that another tool has marked it so.

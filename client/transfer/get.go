@@ -13,6 +13,7 @@ import (
 
 	"millrace/client"
 	"millrace/internal/atomicfile"
+	"millrace/internal/attr"
 	"millrace/internal/errs"
 )
 
@@ -36,6 +37,7 @@ type getter struct {
 	// writing is held shared while a file is copied, and exclusively while a write error
 	// is examined.
 	writing sync.RWMutex
+	noAttr  sync.Map // the IDs of the under-stores that hide no attributes
 
 	mu sync.Mutex
 	// unfinished are the directories that get their attributes when all files are there, the innermost first.
@@ -57,6 +59,10 @@ func Get(ctx context.Context, c *client.Client, src, dst string, o GetOptions) (
 	if e.Dir && !o.Recursive {
 		return Stats{}, errs.E(errs.IsDir, "get", src, nil).WithHint("copy a directory with -r")
 	}
+	g := &getter{ignoreTimes: o.IgnoreTimes}
+	if e, _, err = g.withAttr(ctx, c, e); err != nil {
+		return Stats{}, err
+	}
 	if fi, err := os.Stat(dst); err == nil && fi.IsDir() && src != "/" {
 		dst = filepath.Join(dst, path.Base(src))
 	}
@@ -77,7 +83,7 @@ func Get(ctx context.Context, c *client.Client, src, dst string, o GetOptions) (
 		return Stats{}, errs.Wrap(err, "get", dst)
 	}
 	return execute(ctx, c, o.Options, opGet, src, func(ctx context.Context, r *run) error {
-		g := &getter{run: r, to: to, ignoreTimes: o.IgnoreTimes}
+		g.run, g.to = r, to
 		g.progress()
 		if src == "/" { // dst may be the user's own directory
 			like = &client.Entry{Dir: true}
@@ -94,6 +100,23 @@ func Get(ctx context.Context, c *client.Client, src, dst string, o GetOptions) (
 		}
 		return err
 	})
+}
+
+// withAttr adds the attributes that a read-only file system does not show. link is nil unless it has followed one.
+func (g *getter) withAttr(ctx context.Context, c *client.Client, e *client.Entry) (_ *client.Entry, link *client.Attr, err error) {
+	if _, none := g.noAttr.Load(e.MountID); none || e.Attr != nil || e.Writable {
+		return e, nil, nil
+	}
+	whole := *e
+	whole.Attr, link, err = c.HiddenAttr(ctx, e.Path)
+	switch {
+	case errors.Is(err, errs.Unsupported):
+		g.noAttr.Store(e.MountID, true)
+		return e, nil, nil
+	case e.Dir && errors.Is(err, errs.Permission): // it may lie above the caller's grants
+		return e, nil, nil
+	}
+	return &whole, link, err
 }
 
 // replaceable refuses a destination that a rename would destroy: a device, pipe, socket
@@ -124,7 +147,15 @@ func (g *getter) tree(ctx context.Context, src string, like *client.Entry, dst, 
 			return errs.E(errs.Invalid, opGet, e.Path, errors.New("its name leads out of the destination"))
 		}
 		dst, rel := filepath.Join(dst, name), path.Join(rel, name)
+		e, link, err := g.withAttr(ctx, g.client, e)
+		if link != nil && attr.StaysWithin(rel, link.Link) {
+			e.Attr = link
+		} else if link != nil {
+			rel = "." // what is below lies elsewhere
+		}
 		switch {
+		case err != nil:
+			g.failFile(ctx, e, err)
 		case isTree(e):
 			if err := g.to.Mkdir(dst, firstMode(e)); err != nil {
 				g.failFile(ctx, e, err)
@@ -206,6 +237,9 @@ func (g *getter) current(ctx context.Context, e *client.Entry, dst string) (*cli
 	err := g.version(ctx, e, dst)
 	if errors.Is(err, errs.Stale) {
 		now, again := g.client.Stat(ctx, e.Path, client.StatOptions{WithTicket: true}) // after a stale read, the client bypasses the cache
+		if again == nil {
+			now, _, again = g.withAttr(ctx, g.client, now)
+		}
 		if again == nil && !now.Dir && now.FileID != e.FileID {
 			g.totalBytes.Add(now.Size - e.Size)
 			return now, g.version(ctx, now, dst)
@@ -216,7 +250,7 @@ func (g *getter) current(ctx context.Context, e *client.Entry, dst string) (*cli
 
 // version copies one version of a file. It returns before the file is committed.
 func (g *getter) version(ctx context.Context, e *client.Entry, dst string) error {
-	f, err := g.client.OpenEntry(ctx, e)
+	f, err := openComplete(ctx, g.client, e)
 	if err != nil {
 		return err
 	}

@@ -226,7 +226,7 @@ func TestCopyJobs(t *testing.T) {
 		"guards": pruneGuards, "renamed": pruneAfterRename, "backups": copyWithBackupDir, "aliases": copyOntoItself, "omissions": copyOmissions,
 		"spared": pruneRespectsFilters,
 		"cut":    restoreAfterCutRun, "nested": restoreNested, "pages": restoreNestedBehindAPage, "used": restoreOfAUsedCopy, "metadata": restoreMetadata,
-		"again": restoreSameBytesAgain, "acls": restoreRevokedACLs,
+		"again": restoreSameBytesAgain, "acls": restoreRevokedACLs, "unshown": copyOfReadOnlyDir,
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

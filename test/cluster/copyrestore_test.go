@@ -13,8 +13,10 @@ import (
 	"time"
 
 	"github.com/aws/aws-sdk-go-v2/service/s3"
+	"golang.org/x/sys/unix"
 
 	"millrace/client"
+	"millrace/client/transfer"
 	"millrace/internal/must"
 	"millrace/internal/testmode"
 )
@@ -142,6 +144,38 @@ func restoreOfAUsedCopy(t *testing.T, b between) {
 	b.settled(t, map[string]int64{"/used/local/goes": 0})
 	b.copy(t, copyOf("/used/local", "/scratch/used-read-only"))
 	b.wantModes(t, "/scratch/used-read-only", map[string]string{"": "755", "private": "700", "goes": "600", "dir": "700", "stays": "private"})
+}
+
+// copyOfReadOnlyDir copies what a read-only binding does not show.
+func copyOfReadOnlyDir(t *testing.T, b between) {
+	const src = "/unshown/local/top"
+	dir := b.localTree(t, "/unshown/local", "read-only", "top/private/key", "top/tool", "blobs/a", "tool")
+	must.OK(t, errors.Join(os.Chmod(dir+"/top/private", 0o700), os.Chmod(dir+"/top/private/key", 0o600), os.Chmod(dir+"/top/tool", 0o750),
+		os.Chmod(dir+"/blobs/a", 0o640), os.Chmod(dir+"/tool", 0o400), os.Chmod(dir+"/blobs", 0o711), os.Chown(dir+"/top/tool", 7, 8),
+		unix.Setxattr(dir+"/top/tool", "user.a", []byte("b"), 0),
+		os.Symlink("tool", dir+"/top/file"), os.Symlink("private", dir+"/top/dir"), os.Symlink("../blobs", dir+"/top/out"),
+		os.Symlink("../tool", dir+"/blobs/up"), os.Symlink("a", dir+"/blobs/near")))
+	b.settled(t, map[string]int64{src + "/tool": 0, src + "/private/key": 0, src + "/out/a": 0, src + "/out/up": 0})
+	want := map[string]string{"private": "700", "private/key": "600", "tool": "750", "out": "711", "out/a": "640", "out/up": "400"}
+	b.snapshot(t, b.cl, src, "/scratch/unshown-snapshot", client.SnapshotOptions{})
+	b.wantModes(t, "/scratch/unshown-snapshot", want)
+
+	maps.Copy(want, map[string]string{"file": "tool", "dir": "private", "out/near": "a"})
+	b.copy(t, copyOf(src, "/scratch/unshown"))
+	local := b.localTree(t, "/unshown/got", "through")
+	must.OK(t, second(transfer.Get(bounded(t), b.cl, src, local, transfer.GetOptions{Recursive: true})))
+	for _, copied := range []string{"/scratch/unshown", "/unshown/got/top"} {
+		b.wantModes(t, copied, want)
+		if all, err := b.cl.Xattrs(bounded(t), copied+"/tool"); string(all["user.a"]) != "b" {
+			t.Errorf("%s/tool has the extended attributes %q: %v", copied, all, err)
+		}
+	}
+	if e, err := b.cl.Stat(bounded(t), "/scratch/unshown/tool", client.StatOptions{}); err != nil || e.Attr.UID != 7 || e.Attr.GID != 8 {
+		t.Errorf("the copy is %+v: %v", e, err)
+	}
+	if e, err := b.cl.Stat(bounded(t), src+"/file", client.StatOptions{}); err != nil || e.Attr != nil {
+		t.Errorf("the source shows %+v: %v", e, err)
+	}
 }
 
 func restoreMetadata(t *testing.T, b between) {

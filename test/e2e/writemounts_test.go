@@ -38,6 +38,20 @@ func TestWhichMountsWrite(t *testing.T) {
 	refuses(s.mountAgain("no_open"))
 }
 
+func TestWritesReachAllHardLinks(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, "local")
+	s.plant("f", "the old one")
+	s.ok(os.Link(s.local+"/f", s.local+"/second"))
+	s.ok(os.WriteFile(s.path("f"), []byte("new"), 0o644))
+	s.ok(s.stores("second", "new"))
+	s.ok(os.Truncate(s.path("f"), 2))
+	s.ok(s.stores("second", "ne"))
+	s.ok(os.WriteFile(s.path("next"), []byte("other"), 0o644))
+	s.ok(os.Rename(s.path("next"), s.path("f")))
+	s.ok(s.stores("second", "ne"))
+}
+
 // TestMountEndsUnderWriters: what was synced stays, and no half of a file replaces it.
 func TestMountEndsUnderWriters(t *testing.T) {
 	t.Parallel()

@@ -2,7 +2,9 @@ package azurefs
 
 import (
 	"context"
+	"crypto/rand"
 	"errors"
+	"io"
 	"net/http"
 	"net/url"
 	"path"
@@ -11,6 +13,7 @@ import (
 	"github.com/Azure/azure-sdk-for-go/sdk/storage/azblob/blob"
 
 	"millrace/internal/errs"
+	"millrace/ufs"
 	"millrace/ufs/internal/objhttp"
 	"millrace/ufs/internal/objstore"
 )
@@ -41,7 +44,7 @@ func (b *bucket) askDataLake(ctx context.Context, try objhttp.Attempts, method, 
 }
 
 // HasACLs implements objstore.ACLKeeper.
-func (b *bucket) HasACLs() bool { return b.namespace.Load() != flat }
+func (b *bucket) HasACLs(context.Context) bool { return b.namespace.Load() != flat }
 
 // Move implements objstore.ACLKeeper.
 func (b *bucket) Move(ctx context.Context, from, to string, onFrom, onTo objstore.Condition) error {
@@ -65,9 +68,41 @@ func (b *bucket) SetACL(ctx context.Context, key, tag, acl string) (string, erro
 	if err != nil || head.Tag() != tag || head.Header.Get(objstore.ACLHeader) == acl {
 		return tag, err
 	}
+	return b.setACL(ctx, key, tag, acl)
+}
+
+// CheckACL implements objstore.ACLKeeper on a hidden file in the same directory, until that has once succeeded.
+func (b *bucket) CheckACL(ctx context.Context, key, acl string) error {
+	if b.setsACLs.Load() {
+		return nil
+	}
+	dir, _ := path.Split(key)
+	key = dir + ufs.TempPrefix + rand.Text()
+	defer func() {
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), objstore.CleanupTimeout)
+		defer cancel()
+		_ = b.Delete(ctx, key, objstore.Condition{}) // what is left is empty and hidden
+	}()
+	err := b.Repeat(ctx, func() error {
+		_, err := b.Put(ctx, key, io.NewSectionReader(strings.NewReader(""), 0, 0), nil, objstore.Condition{})
+		return err
+	}, nil)
+	if err != nil {
+		return err
+	}
+	if _, err = b.setACL(ctx, key, "", acl); err != nil {
+		if head, _ := b.Head(ctx, key, objstore.HeadOptions{}); head.Header.Get(objstore.ACLHeader) == acl {
+			return nil
+		}
+	}
+	return err
+}
+
+func (b *bucket) setACL(ctx context.Context, key, tag, acl string) (string, error) {
 	h := http.Header{aclHeader: {acl}}
 	require(h, "", objstore.Condition{Tag: tag})
 	w, err := b.askDataLake(ctx, b.http.Retry, http.MethodPatch, key, "action=setAccessControl", h)
+	b.setsACLs.Store(err == nil)
 	if changed, ok := objstore.StrongTag(w.ETag); ok {
 		tag = changed
 	}

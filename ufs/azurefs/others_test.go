@@ -128,6 +128,8 @@ type lake struct {
 	mu   sync.Mutex
 	acls map[string]string // by paths; those of new files are missing
 	dirs map[string]bool
+	// refuses says that the credentials may set no ACL.
+	refuses bool
 }
 
 const defaultACL = "user::rw-,group::r--,other::r--"
@@ -142,6 +144,9 @@ func (l *lake) serve(w http.ResponseWriter, r *http.Request, server http.Handler
 	case q.Get("resource") == "directory":
 		l.dirs[name] = true
 		w.WriteHeader(http.StatusCreated)
+	case r.Method == http.MethodPatch && l.refuses:
+		w.Header().Set("X-Ms-Error-Code", "AuthorizationPermissionMismatch")
+		w.WriteHeader(http.StatusForbidden)
 	case r.Method == http.MethodPatch && q.Get("action") == "setAccessControl":
 		l.acls[name] = r.Header.Get("X-Ms-Acl")
 	case r.Header.Get("X-Ms-Rename-Source") != "":
@@ -197,7 +202,13 @@ func testACLs(t *testing.T, c *testenv.Cloud) {
 		}
 	}
 	info, taken := w.Create(t, "a? ", "old"), w.Create(t, "d/taken", "x")
-	l.acls[root+info.Path] = private
+	l.acls[root+info.Path], l.refuses = private, true
+	taken = w.Write(t, ufstest.NewDraft(taken.Path), taken.Tag, "has the default ACL")
+	if err := w.Try(t.Context(), info.Path, info.Tag, "new"); !errors.Is(err, errs.Permission) || errors.Is(err, ufs.ErrUnconfirmed) {
+		t.Errorf("a write that cannot keep the ACL: %v", err)
+	}
+	check("a refused write", info, "old")
+	l.refuses = false
 	info = w.Write(t, ufstest.NewDraft(info.Path), info.Tag, "new")
 	check("a write", info, "new")
 	if _, err := w.Rename(t.Context(), info, ufstest.NewDraft(taken.Path), ufs.Absent); !errors.Is(err, errs.Stale) {

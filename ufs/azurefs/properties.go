@@ -122,8 +122,8 @@ func escapedAt(text string) (byte, bool) {
 }
 
 // Inherit implements objstore.Inheritor.
-func (b *bucket) Inherit(ctx context.Context, key string, properties http.Header, tags bool, _ objstore.Request) error {
-	if !tags {
+func (b *bucket) Inherit(ctx context.Context, key string, properties http.Header, whole, tagged bool, _ objstore.Request) error {
+	if !whole || !tagged {
 		return nil
 	}
 	found, _, err := call(ctx, b.http.Retry, nil, func(ctx context.Context) (blob.GetTagsResponse, error) { return b.blob(key).GetTags(ctx, nil) }) //nolint:bodyclose // the SDK has

@@ -43,6 +43,7 @@ type bucket struct {
 	container *container.Client
 	access    access
 	namespace atomic.Int32
+	setsACLs  atomic.Bool // the last request to set one has succeeded
 
 	markers      *lru.Cache[markedPage, struct{}]
 	fingerprints *lru.Cache[version, fingerprint]

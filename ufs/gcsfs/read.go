@@ -35,9 +35,18 @@ func (b *bucket) Head(ctx context.Context, key string, opts objstore.HeadOptions
 	} else if o.Name != key || o.Generation == "" || o.Size == nil {
 		return objstore.Head{}, errs.E(errs.Unavailable, "", "", objstore.ErrNoResult)
 	}
+	if shown := len(o.ACL) > 0; shown || b.showsACLs.Load() == nil {
+		b.showsACLs.Store(&shown)
+	}
 	head := objstore.Head{Object: o.described(), Header: o.properties(), Now: b.http.ServerTime(h)}
 	head.Header.Set("Date", head.Now.UTC().Format(http.TimeFormat))
 	return head, nil
+}
+
+// HasACLs implements objstore.ACLHolder.
+func (b *bucket) HasACLs(context.Context) bool {
+	shown := b.showsACLs.Load()
+	return shown == nil || *shown
 }
 
 // Get implements objstore.Bucket. Its response has headers that the object has not, so it brings no metadata.

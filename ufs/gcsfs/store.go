@@ -38,6 +38,7 @@ type bucket struct {
 	// These are nil until they are known.
 	layout       atomic.Pointer[layout]
 	defaultClass atomic.Pointer[string]
+	showsACLs    atomic.Pointer[bool] // whether any object has shown one
 }
 
 // Open makes the store of cfg.URI, gs://BUCKET[/PREFIX].

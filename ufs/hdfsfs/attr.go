@@ -26,12 +26,17 @@ const modeBits = 0o1777
 
 func modeOf(st *hdfs.FileStatus) uint32 { return st.GetPermission().GetPerm() & modeBits }
 
-// deniedOf returns ufs.Info.Denied.
-func (s *Store) deniedOf(st *hdfs.FileStatus) uint8 {
-	if s.writable {
-		return 0
+// AttrOf implements ufs.Attributes.
+func (s *Store) AttrOf(ctx context.Context, path string) (target, link *attr.Attr, err error) {
+	const op = "read attributes of"
+	if err := s.check(ctx, op, path); err != nil {
+		return nil, nil, err
 	}
-	return uint8(^modeOf(st) & 0o77)
+	st, err := s.status(ctx, path, extras{})
+	if err != nil {
+		return nil, nil, s.fail(op, path, err)
+	}
+	return s.storedAttr(st), nil, nil
 }
 
 // attrOf returns ufs.Info.Attr.
@@ -39,6 +44,10 @@ func (s *Store) attrOf(st *hdfs.FileStatus) *attr.Attr {
 	if !s.writable {
 		return nil
 	}
+	return s.storedAttr(st)
+}
+
+func (s *Store) storedAttr(st *hdfs.FileStatus) *attr.Attr {
 	a := &attr.Attr{Mode: modeOf(st), UID: s.users.id(st.GetOwner()), GID: s.groups.id(st.GetGroup())}
 	if ms := st.GetAccessTime(); ms != 0 {
 		a.ATime = time.UnixMilli(clamp(ms))

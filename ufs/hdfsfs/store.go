@@ -121,7 +121,7 @@ func (s *Store) info(path string, st *hdfs.FileStatus) (ufs.Info, error) {
 	v := versionOf(st)
 	switch st.GetFileType() {
 	case isDir:
-		info := ufs.Info{Path: path, Type: ufs.Dir, Attr: s.attrOf(st), Denied: s.deniedOf(st)}
+		info := ufs.Info{Path: path, Type: ufs.Dir, Attr: s.attrOf(st)}
 		if v.mtime != 0 { // else nothing was ever made in it
 			info.MTime = v.modified()
 		}
@@ -132,7 +132,7 @@ func (s *Store) info(path string, st *hdfs.FileStatus) (ufs.Info, error) {
 		}
 		open := st.GetLocations().GetUnderConstruction()
 		return ufs.Info{
-			Path: path, Type: ufs.File, Size: v.length, MTime: v.modified(), Tag: v.tag(), Attr: s.attrOf(st), Denied: s.deniedOf(st),
+			Path: path, Type: ufs.File, Size: v.length, MTime: v.modified(), Tag: v.tag(), Attr: s.attrOf(st),
 			Unsettled: open || s.now().Sub(v.modified()).Abs() <= settleTime, Open: open,
 		}, nil
 	default:

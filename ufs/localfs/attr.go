@@ -127,10 +127,32 @@ func (n node) restamp(old attributes, d ufs.Draft) error {
 	return cmp.Or(n.apply(d.Attr, true), n.flush())
 }
 
-// Xattrs implements ufs.Attributes.
+// AttrOf implements ufs.Attributes.
+func (s *Store) AttrOf(ctx context.Context, path string) (target, link *attr.Attr, err error) {
+	_, err = s.change(ctx, "read attributes of", ufs.OpHead, path, nil, func(t *tree) (ufs.Info, error) {
+		return ufs.Info{}, t.at(path, 0, func(dir int, name string) error {
+			a, err := statAt(dir, name, 0)
+			if err != nil {
+				return err
+			}
+			if target = a.attr(); !a.is(unix.S_IFLNK) {
+				return place{dir, name}.addACLs(target, a.is(unix.S_IFDIR))
+			}
+			target.Link, err = readlink(dir, name)
+			link = cmp.Or(link, target)
+			return cmp.Or[error](err, unix.ELOOP)
+		})
+	})
+	return target, link, err
+}
+
+// Xattrs implements ufs.Attributes. Like Stat, it follows a symbolic link if the store is read-only.
 func (s *Store) Xattrs(ctx context.Context, path string) (all map[string][]byte, err error) {
 	_, err = s.change(ctx, "read attributes of", ufs.OpHead, path, nil, func(t *tree) (ufs.Info, error) {
 		return ufs.Info{}, t.at(path, fresh, func(dir int, name string) (err error) {
+			if a, _ := statAt(dir, name, 0); a.is(unix.S_IFLNK) && !s.writable {
+				return unix.ELOOP
+			}
 			all, err = place{dir, name}.xattrs()
 			return err
 		})

@@ -73,7 +73,7 @@ func (s *Store) inPlace(ctx context.Context, t *tree, p place, d ufs.Draft, over
 		if unlocked != nil && beingWritten(fd) { // under another name
 			return errBeingWritten
 		} else if unlocked != nil && !d.Appends {
-			return errs.Errorf(errs.Busy, "it has %d hard links, so it is written in place, and it cannot be locked for that: %w", old.links, unlocked).
+			return errs.Errorf(errs.Busy, "it has %d hard links, and cannot be locked for a write in place: %w", old.links, unlocked).
 				WithHint("does another program hold a lock on it? To change this name alone, write a new file and rename it")
 		}
 		if old.mode&(unix.S_ISUID|unix.S_ISGID) != 0 {
@@ -97,7 +97,7 @@ func whyNotInPlace(old attributes, err error) error {
 	case !errors.Is(err, unix.EACCES) && !errors.Is(err, unix.ETXTBSY):
 		return err
 	case old.links > 1:
-		return errs.Errorf(errs.Permission, "it has %d hard links, so it is written in place, and the worker cannot open it: %w", old.links, err).
+		return errs.Errorf(errs.Permission, "it has %d hard links, and the worker cannot open it for a write in place: %w", old.links, err).
 			WithHint("to change this name alone, write a new file and rename it")
 	}
 	return errReplaceIt
@@ -105,8 +105,8 @@ func whyNotInPlace(old attributes, err error) error {
 
 // appendTo appends what body has beyond the size of the file.
 func appendTo(file *os.File, d ufs.Draft, body io.ReaderAt, from, to int64) error {
-	n := node(file.Fd())
-	written, err := io.CopyBuffer(struct{ io.Writer }{file}, io.NewSectionReader(body, from, to-from), make([]byte, min(to-from+1, copySize)))
+	n, tail := node(file.Fd()), io.NewSectionReader(body, from, to-from)
+	written, err := io.CopyBuffer(struct{ io.Writer }{file}, tail, make([]byte, min(tail.Size()+1, copySize)))
 	if err = cmp.Or(err, n.apply(d.Attr, true), flush(int(n))); err != nil {
 		// Take the bytes back, unless another program's follow them.
 		if now, _ := statAt(int(n), "", fresh); now.size != from+written || file.Truncate(from) != nil {

@@ -106,8 +106,9 @@ func locked(ctx context.Context, do func() error, places ...place) error {
 	isTaken := func(p place) bool { return !tryLock(p.dir, unix.LOCK_EX) }
 	deadline, pause := time.Now().Add(lockTimeout), 50*time.Microsecond
 	for ; slices.ContainsFunc(dirs, isTaken) || slices.ContainsFunc(places, place.beingWritten); pause = min(2*pause, 10*time.Millisecond) {
-		if unlock(); time.Now().After(deadline) {
-			return errs.E(errs.Busy, "", "", errors.New("another process is still writing the file, or keeps its directory locked with flock"))
+		unlock()
+		if time.Now().After(deadline) {
+			return errs.Errorf(errs.Busy, "another process is still writing the file, or keeps its directory locked with flock")
 		}
 		if err := wait.For(ctx, pause); err != nil {
 			return err

@@ -122,17 +122,16 @@ func (s *Store) tree(op, name string) (*tree, error) {
 // info describes a file or directory; false for anything else.
 func (s *Store) info(name string, a attributes) (ufs.Info, bool) {
 	var kept *attr.Attr
-	denied := uint8(^a.mode & 0o77)
 	if s.writable {
-		kept, denied = a.attr(), 0
+		kept = a.attr()
 	}
 	switch a.mode & unix.S_IFMT {
 	case unix.S_IFDIR:
-		return ufs.Info{Path: name, Type: ufs.Dir, MTime: a.mtime, Attr: kept, Denied: denied}, true
+		return ufs.Info{Path: name, Type: ufs.Dir, MTime: a.mtime, Attr: kept}, true
 	case unix.S_IFREG:
 		now := s.now()
 		return ufs.Info{
-			Path: name, Type: ufs.File, Size: a.size, MTime: a.mtime, Tag: a.tag(), Attr: kept, Denied: denied,
+			Path: name, Type: ufs.File, Size: a.size, MTime: a.mtime, Tag: a.tag(), Attr: kept,
 			Unsettled: near(now, a.ctime) || near(now, a.mtime),
 		}, true
 	default:

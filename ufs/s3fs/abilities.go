@@ -32,6 +32,9 @@ type abilities struct {
 	vendor   vendor
 	marks    bool // an upload may have a part that its object does not; see sweep.go
 	encrypts bool // an object is encrypted although its writer did not ask for it
+
+	hidesTags  bool   // the credentials may not read tags
+	defaultACL string // the grants of a new object; empty unless ACLs are to be kept
 }
 
 // Abilities implements objstore.Bucket.

@@ -87,7 +87,9 @@ func (b *bucket) failChange(ctx context.Context, raw error) error {
 func classifyChange(status int, code string) (errs.Kind, string) {
 	switch code {
 	case "AccessDenied":
-		return errs.Permission, "writing needs s3:PutObject, s3:DeleteObject and s3:AbortMultipartUpload: check the keys, and whether the bucket's policy demands the option sse, sse_kms_key, storage_class, acl or tags"
+		return errs.Permission, "writing needs s3:PutObject, s3:DeleteObject and s3:AbortMultipartUpload, and s3:PutObjectTagging and " +
+			"s3:PutObjectAcl to keep tags and an ACL: check the keys, " +
+			"and whether the bucket's policy demands the option sse, sse_kms_key, storage_class, acl or tags"
 	case "QuotaExceeded", "XMinioAdminBucketQuotaExceeded":
 		return errs.NoSpace, "the bucket's quota is used up"
 	case "RequestTimeout", "IncompleteBody", "BadDigest", "XAmzContentChecksumMismatch":

@@ -3,7 +3,6 @@ package s3fs
 import (
 	"context"
 	"net/http"
-	"net/url"
 	"time"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
@@ -13,7 +12,6 @@ import (
 	"github.com/aws/smithy-go/middleware"
 	smithyhttp "github.com/aws/smithy-go/transport/http"
 
-	"millrace/internal/errs"
 	"millrace/ufs/internal/objstore"
 )
 
@@ -60,31 +58,4 @@ func (b *bucket) serverTime(m middleware.Metadata) time.Time {
 		return t
 	}
 	return b.Now()
-}
-
-// Inherit implements objstore.Inheritor.
-func (b *bucket) Inherit(ctx context.Context, key string, h http.Header, tags bool, r objstore.Request) error {
-	can, err := b.probes[r].get(ctx)
-	if can.encrypts && h.Get(objstore.SSEHeader) == sseS3 {
-		objstore.Drop(h, objstore.IsEncryption) // the bucket's default is as good, and may have become KMS since
-	}
-	if !tags || err != nil {
-		return err
-	}
-	out, err := b.client.GetObjectTagging(ctx, &s3.GetObjectTaggingInput{Bucket: &b.name, Key: &key, RequestPayer: b.payer})
-	if err != nil {
-		e := b.fail(ctx, err)
-		if e.Kind == errs.Permission {
-			e = e.WithHint("to keep an object's tags needs s3:GetObjectTagging and s3:PutObjectTagging")
-		}
-		return e
-	}
-	all := make(url.Values)
-	for _, tag := range out.TagSet {
-		all.Set(aws.ToString(tag.Key), aws.ToString(tag.Value))
-	}
-	if len(all) > 0 {
-		h.Set(objstore.TagsHeader, objstore.EncodeQuery(all))
-	}
-	return nil
 }

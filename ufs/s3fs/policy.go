@@ -19,7 +19,8 @@ const sseS3, sseKMS, sseDualKMS = "AES256", "aws:kms", "aws:kms:dsse"
 func parsePolicy(options map[string]string) (http.Header, error) {
 	h := make(http.Header)
 	for option, name := range map[string]string{
-		optSSE: objstore.SSEHeader, optSSEKMSKey: objstore.KMSKeyHeader, optStorageClass: objstore.ClassHeader, optACL: "X-Amz-Acl", optTags: objstore.TagsHeader,
+		optSSE: objstore.SSEHeader, optSSEKMSKey: objstore.KMSKeyHeader, optStorageClass: objstore.ClassHeader,
+		optACL: cannedACLHeader, optTags: objstore.TagsHeader,
 	} {
 		if v := options[option]; !httpguts.ValidHeaderFieldValue(v) {
 			return nil, fmt.Errorf("option %s: %q has characters that HTTP does not allow", option, v)

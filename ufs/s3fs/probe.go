@@ -21,7 +21,7 @@ func (b *bucket) Probe(ctx context.Context) (warnings []string, err error) {
 	if err := t.create(ctx); err != nil {
 		return nil, err
 	}
-	var can [4]abilities
+	var can [len(b.probes)]abilities
 	var all errgroup.Group
 	for i, f := range b.probes {
 		all.Go(func() (err error) {

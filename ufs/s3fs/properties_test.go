@@ -3,10 +3,13 @@ package s3fs
 import (
 	"errors"
 	"fmt"
+	"io"
 	"maps"
 	"net/http"
 	"net/url"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"testing"
 
 	"github.com/aws/aws-sdk-go-v2/service/s3"
@@ -141,5 +144,114 @@ func TestPolicyOptions(t *testing.T) {
 		if _, err := parse(ufs.Config{URI: "s3://b", Options: options}); !errors.Is(err, errs.Invalid) {
 			t.Errorf("%q: %v", options, err)
 		}
+	}
+}
+
+// amendments returns the changes that keep an object's properties. They return its new path.
+func (p *proxied) amendments(t *testing.T) map[string]func(old ufs.Info) (string, error) {
+	t.Helper()
+	return map[string]func(ufs.Info) (string, error){
+		"append": func(old ufs.Info) (string, error) {
+			d := ufstest.NewDraft(old.Path)
+			d.Amends = true
+			_, err := p.Put(t.Context(), d, old.Tag, strings.NewReader("xy"), 2)
+			return d.Path, err
+		},
+		"rename": func(old ufs.Info) (string, error) {
+			_, err := p.Rename(t.Context(), old, ufstest.NewDraft(old.Path+"2"), ufs.Absent)
+			return old.Path + "2", err
+		},
+	}
+}
+
+// TestHiddenTags has the answers that Amazon documents for credentials without s3:GetObjectTagging.
+func TestHiddenTags(t *testing.T) {
+	t.Parallel()
+	p := newProxied(t, shared.Server(t, testenv.MinIO), nil)
+	var granted atomic.Bool
+	p.proxy.Inject(func(r *http.Request, _ string) testenv.Fault {
+		replaces := r.Header.Get(objstore.TagsHeader+"-Directive") == "REPLACE"
+		copiesTags := strings.Contains(r.Header.Get(copySourceHeader), "tagged") && !replaces
+		if !granted.Load() && (r.URL.Query().Has("tagging") || copiesTags) {
+			return testenv.Fault{Status: http.StatusForbidden, Code: "AccessDenied"}
+		}
+		return testenv.Fault{SetHeaders: map[string]string{objstore.TagsHeader + "-Count": ""}}
+	})
+	for name, change := range p.amendments(t) {
+		granted.Store(false)
+		_, err := change(p.Create(t, name+"-plain", "x"))
+		ufstest.Must(t, err)
+		d := ufstest.NewDraft(name + "-tagged")
+		d.Headers = map[string]string{objstore.TagsHeader: "a=b"}
+		old := p.Write(t, d, ufs.Absent, "x")
+		if _, err := change(old); !errors.Is(err, errs.Permission) || !strings.Contains(err.Error(), "s3:GetObjectTagging") {
+			t.Fatalf("%s: %v", name, err)
+		}
+		granted.Store(true)
+		path, err := change(old)
+		ufstest.Must(t, err)
+		p.wantHeaders(t, path, d.Headers)
+	}
+}
+
+// withACLs adds the ACL "public-read" to MinIO, which has only the private one.
+func (p *proxied) withACLs(public *sync.Map) {
+	const grant = `<Grant><Grantee xmlns:xsi="http://www.w3.org/2001/XMLSchema-instance" xsi:type="Group"><URI>all</URI></Grantee>` +
+		`<Permission>READ</Permission></Grant></AccessControlList>`
+	p.proxy.Inject(func(r *http.Request, op string) testenv.Fault {
+		q, name := r.URL.Query(), r.URL.Path[strings.LastIndexByte(r.URL.Path, '/')+1:]
+		if op == testenv.OpPut && !q.Has("uploadId") && !q.Has("acl") {
+			public.Store(name, r.Header.Get("X-Amz-Grant-Read") == `uri="all"`)
+		}
+		if is, _ := public.Load(name); !q.Has("acl") || op == testenv.OpGet && is != true {
+			return testenv.Fault{}
+		}
+		return testenv.Fault{Modify: func(resp *http.Response) {
+			text, _ := io.ReadAll(resp.Body)
+			_ = resp.Body.Close()
+			body := strings.Replace(string(text), "</AccessControlList>", grant, 1)
+			if op == testenv.OpPut {
+				body = ""
+			}
+			resp.StatusCode, resp.Body, resp.ContentLength = http.StatusOK, io.NopCloser(strings.NewReader(body)), -1
+			resp.Header.Del("Content-Length")
+		}}
+	})
+}
+
+func TestACLsStay(t *testing.T) {
+	t.Parallel()
+	p, public := newProxied(t, shared.Server(t, testenv.MinIO), nil), &sync.Map{}
+	p.withACLs(public)
+	for name, change := range p.amendments(t) {
+		for _, want := range []bool{true, false} {
+			old := p.Create(t, fmt.Sprint(name, want), "x")
+			public.Store(old.Path, want)
+			path, err := change(old)
+			if got, _ := public.Load(path); err != nil || got != want {
+				t.Errorf("%s is public: %v, %v", path, got, err)
+			}
+		}
+	}
+	old := p.Create(t, "replaced", "x")
+	public.Store(old.Path, true)
+	p.Write(t, ufstest.NewDraft(old.Path), old.Tag, "secret")
+	if got, _ := public.Load(old.Path); got != false {
+		t.Error("new contents have the ACL of the old ones")
+	}
+}
+
+func TestNoRequestsForTagsAndACLsThatAreNotThere(t *testing.T) {
+	t.Parallel()
+	p := newProxied(t, shared.Server(t, testenv.MinIO), nil)
+	p.proxy.Inject(func(r *http.Request, _ string) testenv.Fault {
+		if q := r.URL.Query(); (q.Has("acl") || q.Has("tagging")) && !ufs.IsTemp(r.URL.Path) {
+			t.Errorf("%s %s", r.Method, r.URL)
+		}
+		return testenv.Fault{}
+	})
+	for name, change := range p.amendments(t) {
+		_, err := change(p.Create(t, name, "x"))
+		ufstest.Must(t, err)
 	}
 }

@@ -57,7 +57,7 @@ type bucket struct {
 	vendor      atomic.Int32  // as the last listing has shown
 	checksum    atomic.Uint32 // of a PUT, as Abilities has last found: no probe may run between its HEAD and itself
 	abortAll    bool          // Sweep aborts the uploads of other programs too
-	probes      [4]*lazyProbe // by objstore.Request
+	probes      [5]*lazyProbe // by objstore.Request, and inheritance
 }
 
 var (
@@ -67,6 +67,7 @@ var (
 		objstore.Prober
 		objstore.Sweeper
 		objstore.Inheritor
+		objstore.ACLHolder
 	} = (*bucket)(nil)
 )
 
@@ -100,6 +101,7 @@ func open(ctx context.Context, cfg ufs.Config) (*Store, error) {
 	b.probes = [...]*lazyProbe{
 		objstore.Puts: b.onTrial((*trial).puts), objstore.Uploads: b.onTrial((*trial).uploads),
 		objstore.Copies: b.onTrial((*trial).copies), objstore.Deletes: b.onTrial((*trial).deletes),
+		inheritance: b.onTrial((*trial).inheritance),
 	}
 	if err := b.setAccess(set); err != nil {
 		return nil, errs.E(errs.Invalid, "open under-store", cfg.URI, err)

@@ -192,6 +192,10 @@ func testAttributes(t *testing.T, f Fixture) {
 		}
 	}
 	want(info, 0o750, true, d.Attr.Xattrs)
+	readOnly, _ := ufs.As[ufs.Attributes](f.Writing(t, map[string]string{ufs.OptionWrite: ufs.WriteNever}).Store)
+	if got, link, err := readOnly.AttrOf(ctx, "f"); err != nil || link != nil || got.Mode != 0o750 || got.UID != info.Attr.UID {
+		t.Errorf("AttrOf = %+v, %+v, %v", got, link, err)
+	}
 	want(w.Write(t, NewDraft("f"), info.Tag, "two"), 0o750, false, d.Attr.Xattrs)
 	info, err := a.SetAttr(ctx, "f", attr.Change{
 		Mode: new(uint32(0o4600)), MTime: &then, Xattrs: map[string][]byte{"user.a": {1}, "user.empty": nil, "user.none": nil},

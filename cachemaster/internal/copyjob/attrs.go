@@ -86,7 +86,7 @@ func (f *finisher) xattrChanges(ctx context.Context, src *node) (map[string][]by
 // addXattrs reads those of a name whose under-store shows them, unless a manifest knows better.
 func (s side) addXattrs(ctx context.Context, n *node) (err error) {
 	switch {
-	case n.stored == nil || !n.stored.hasAttr || n.link != "" || n.stored.closed:
+	case n.stored == nil || n.stored.isObject || n.link != "" || n.stored.closed:
 	case n.stored.indexed != nil:
 		n.attr.Xattrs = n.stored.indexed.Attr().Xattrs
 	case n.manifest == nil || n.stored.inode.Number != 0:

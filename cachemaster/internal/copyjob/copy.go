@@ -33,6 +33,7 @@ import (
 	"millrace/cachemaster/internal/modes"
 	"millrace/cachemaster/namespace"
 	"millrace/internal/access"
+	"millrace/internal/attr"
 	"millrace/loadjob"
 )
 
@@ -40,6 +41,7 @@ import (
 type Editor interface {
 	Committed(paths []string)
 	Xattrs(ctx context.Context, p string) (map[string][]byte, error)
+	HiddenAttr(ctx context.Context, p string) (target, link *attr.Attr, err error)
 }
 
 // Trees does what an Editor cannot; see native.Service.

@@ -29,10 +29,8 @@ func merge(n *node, m *record) *node {
 		if n.record, n.recorded = *m, m.isRegular(); !n.recorded {
 			n.ticket = nil
 		}
-		if s.hasAttr {
+		if s.hasAttr || s.kind == m.kind && !s.isObject {
 			n.attr = presentAttr(m, s)
-		} else if s.kind == m.kind {
-			n.attr = withoutDenied(m, s)
 		}
 	}
 	return n
@@ -74,22 +72,11 @@ func agreedACL(a, b attr.Change) *attr.ACL {
 // within narrows a recorded mode to that of its file, which lacks the execute bits after a download.
 func within(mode *uint32, has uint32) *uint32 { return masked(mode, has|has&0o444>>2|0o7000) }
 
-// withoutDenied returns the attributes of a name in a read-only file system, which shows only what it denies.
-func withoutDenied(m *record, s *stored) attr.Change {
-	a, has := m.attr, ^uint32(s.denied)
-	if a.Mode = within(a.Mode, has); a.HasACL() && m.from.kept().Modes && ufskind.Of(m.from.mount.URI).Local { // its mode has the mask
-		a.ACL = new(a.ACL.Limit(has))
-	}
-	return a
-}
-
 // changedAttr returns the attributes of a file that was written after its record.
 func changedAttr(m *record, s *stored) attr.Change {
 	a := m.attr
 	a.ACL = agreedACL(a, s.attr)
 	switch a = a.Then(s.attr); {
-	case !s.hasAttr && !s.isObject: // the file system has a mode, and does not show it
-		a.Mode = masked(a.Mode, 0o700)
 	case s.attr.Mode == nil:
 		a.Mode = masked(a.Mode, 0o777)
 	case s.inode.Number == 0 && !m.from.kept().Modes:

@@ -68,7 +68,7 @@ type stored struct {
 	hasAttr  bool           // its type is known, and not that of what a link leads to
 	indexed  *manifest.Line // of a bucket's index, which is as current as a tree; nil if it has none
 	isObject bool           // modified is when it was uploaded
-	denied   uint8          // see ufs.Info
+	followed bool           // it is a link that is copied as what it leads to
 	closed   bool           // modes do not let the job read it
 }
 
@@ -78,7 +78,7 @@ type nodes = iter.Seq2[*node, error]
 // nodeOf describes what was listed at a path below the root.
 func nodeOf(ns *namespace.Namespace, f *namespace.File, below string) *node {
 	info := &f.Info
-	s := &stored{key: below, kind: syscall.S_IFREG, modified: info.MTime, hasAttr: info.Attr != nil, denied: info.Denied}
+	s := &stored{key: below, kind: syscall.S_IFREG, modified: info.MTime, hasAttr: info.Attr != nil}
 	s.isObject = !s.hasAttr && !namespace.IsFileSystem(f.Mount)
 	if info.Type == ufs.Dir {
 		s.kind = syscall.S_IFDIR

@@ -77,7 +77,8 @@ func (v *viewer) listed(ctx context.Context, n *node) {
 		n = merge(n, r)
 	}
 	// The mode of an object is in its metadata, which the worker reads.
-	n.private = n.manifest == nil && !n.stored.hasAttr && (!n.stored.isObject || n.isDir() || isNestedManifest(n.key)) && v.manifests.haveModes()
+	unknown := n.manifest == nil && !n.stored.hasAttr && n.stored.attr.Mode == nil
+	n.private = unknown && (!n.stored.isObject || n.isDir() || isNestedManifest(n.key)) && v.manifests.haveModes()
 	v.give(n)
 }
 

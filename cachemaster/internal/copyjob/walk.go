@@ -9,6 +9,7 @@ import (
 
 	"millrace/cachemaster/internal/modes"
 	"millrace/cachemaster/namespace"
+	"millrace/internal/attr"
 	"millrace/internal/errs"
 	"millrace/internal/nspath"
 	"millrace/loadjob"
@@ -35,6 +36,8 @@ type side struct {
 	root     string
 	isSource bool
 	nested   bool // the manifests below the root are used
+	// linksIn is the key of the innermost followed link that a listing is below, or of the root. It is nil outside of listings.
+	linksIn *string
 }
 
 // path returns that of a key in the namespace.
@@ -63,8 +66,28 @@ func (s side) stat(ctx context.Context, key string) (n *node, err error) {
 func (s side) describe(ctx context.Context, c *modes.Checker, f *namespace.File, below string) (*node, error) {
 	n := nodeOf(s.Namespace, f, below)
 	v, err := c.File(ctx, f)
+	if err == nil && !n.stored.hasAttr && !n.stored.isObject {
+		n, err = s.withHiddenAttr(ctx, n, *f, below)
+	}
 	n.stored.closed = v.Denied != nil
 	return n, err
+}
+
+// withHiddenAttr completes a name in a read-only file system. A link stays one only if the copy has its target.
+func (s side) withHiddenAttr(ctx context.Context, n *node, f namespace.File, below string) (*node, error) {
+	target, link, err := s.Editor.HiddenAttr(ctx, f.Path)
+	switch {
+	case errors.Is(err, errs.NotFound), errors.Is(err, errs.Unsupported): // it is gone, or has become writable
+		return n, nil
+	case err != nil:
+		return n, err
+	case link != nil && s.linksIn != nil && attr.StaysWithin(strings.TrimPrefix(below, *s.linksIn), link.Link):
+		f.Info.Attr = link
+		return nodeOf(s.Namespace, &f, below), nil
+	}
+	n.stored.addAttr(target, "")
+	n.record, n.stored.followed = n.stored.record, link != nil
+	return n, nil
 }
 
 // walk yields what the under-stores have now at and below the root, without its manifest. A
@@ -76,7 +99,7 @@ func (s side) walk(ctx context.Context) nodes {
 		if top, err := s.stat(ctx, ""); err != nil {
 			yield(nil, err)
 		} else if top != nil {
-			w.inSnapshot = top.stored.inode.ReadOnly
+			w.inSnapshot, w.linksIn = top.stored.inode.ReadOnly, new("")
 			w.give(ctx, top)
 		}
 	}
@@ -101,6 +124,9 @@ func (w walker) give(ctx context.Context, n *node) bool {
 		return w.yield(n, nil)
 	}
 	dir := n.key
+	if n.stored.followed {
+		w.linksIn = &dir
+	}
 	at, bound := w.Namespace.PlaceOf(w.path(dir))
 	plain := bound && !keepsAttr(at.Mount) && (w.account == nil || w.Namespace.Index(at.Mount) == nil) // a recursive list lacks the modes of directories
 	first, err := w.page(ctx, dir, "", plain && w.Namespace.MountBelow(w.path(dir), "") == "")
@@ -154,8 +180,12 @@ func (w walker) children(ctx context.Context, dir string, first page) bool {
 		if n.misplaced {
 			return true
 		}
-		for ; goOn && len(links) > 0 && links[0].key <= n.key; links = links[1:] {
-			goOn = links[0].key == n.key || w.give(ctx, links[0]) // or it was replaced meanwhile
+		key := n.key
+		if n.err != nil {
+			key = w.key(n.path)
+		}
+		for ; goOn && len(links) > 0 && links[0].key <= key; links = links[1:] {
+			goOn = links[0].key == key || w.give(ctx, links[0]) // or it was replaced meanwhile
 		}
 		goOn = goOn && w.give(ctx, n)
 		return goOn

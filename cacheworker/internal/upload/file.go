@@ -97,7 +97,10 @@ var errNoCopy = errors.New("the bytes must be sent")
 func (a *attempt) copy(ctx context.Context, d ufs.Draft) (ufs.Info, error) {
 	source, size := a.r.GetSource(), a.r.GetVersion().GetSize()
 	copier, ok := ufs.As[ufs.Copier](a.Store)
-	if !ok || len(source.GetTag()) == 0 || source.GetSize() != size || a.attrs == nil && size <= maxResent && !a.sourceOnly() {
+	if !ok || len(source.GetTag()) == 0 || source.GetSize() != size {
+		return ufs.Info{}, errNoCopy
+	}
+	if a.attrs == nil && size <= maxResent && !a.sourceOnly() && !ufs.HasACLs(ctx, a.Store) {
 		return ufs.Info{}, errNoCopy
 	}
 	a.transfer.Finishing(size)

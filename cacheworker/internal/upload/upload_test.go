@@ -23,6 +23,7 @@ import (
 	"millrace/internal/testenv"
 	"millrace/internal/testmode"
 	"millrace/ufs"
+	"millrace/ufs/s3fs"
 	"millrace/ufs/ufsfault"
 	"millrace/ufs/ufstest"
 )
@@ -323,4 +324,28 @@ func TestMetadata(t *testing.T) {
 			t.Errorf("rclone has made a file with the mode %v and the time %v", got.Mode(), got.ModTime())
 		}
 	})
+}
+
+// withACLs is a store whose objects may have ACLs.
+type withACLs struct{ ufs.Store }
+
+func (s withACLs) Unwrap() ufs.Store          { return s.Store }
+func (withACLs) HasACLs(context.Context) bool { return true }
+
+func TestSmallRenamedFileIsCopiedForItsACL(t *testing.T) {
+	t.Parallel()
+	server := testenv.StartS3(t)
+	for want, wrap := range map[string]func(ufs.Store) ufs.Store{
+		"Put":  func(s ufs.Store) ufs.Store { return s },
+		"Copy": func(s ufs.Store) ufs.Store { return withACLs{s} },
+	} {
+		r := newRig(t, func(ctx context.Context, cfg ufs.Config) (ufs.Store, error) {
+			s, err := s3fs.Open(ctx, cfg)
+			return wrap(s), err
+		}, server.Bucket(t, strings.ToLower(want)).URI(""), server.Options(t))
+		request := file("new", ufs.Absent, "small")
+		request.Source = moved("new", ufs.Absent, r.Create(t, "old", "small")).GetSource()
+		r.Want(t, r.stores(t, request), "small")
+		r.called(t, want)
+	}
 }

@@ -62,14 +62,22 @@ type Sweeper interface {
 
 // Inheritor is a Bucket whose objects have properties that a HEAD does not show as they were set.
 type Inheritor interface {
-	// Inherit corrects those that an object passes on to the one that a request makes. With tags it adds these.
-	Inherit(ctx context.Context, key string, properties http.Header, tags bool, r Request) error
+	// Inherit corrects those that an object passes on to the one that a request makes. With whole it adds the
+	// tags and the ACL. tagged says that the HEAD has counted some.
+	Inherit(ctx context.Context, key string, properties http.Header, whole, tagged bool, r Request) error
+}
+
+// ACLHolder is a Bucket whose objects may have ACLs.
+type ACLHolder interface {
+	// HasACLs is false where it is known that none can be kept.
+	HasACLs(ctx context.Context) bool
 }
 
 // ACLKeeper is a Bucket that takes no ACLHeader with a write.
 type ACLKeeper interface {
-	// HasACLs is false where it is known that no object has one.
-	HasACLs() bool
+	ACLHolder
+	// CheckACL fails if SetACL would after a write of key.
+	CheckACL(ctx context.Context, key, acl string) error
 	// SetACL gives a version an ACL, and returns its tag after that. It does nothing to another version.
 	SetACL(ctx context.Context, key, tag, acl string) (string, error)
 	// Move renames an object that has an ACL. The object keeps that, and its tag.

@@ -139,11 +139,26 @@ func (s *Store) inherit(ctx context.Context, path string, h http.Header, whole b
 		h.Del(TypeHeader) // what servers and clients say if they were told nothing
 	}
 	if b, ok := s.bucket.(Inheritor); ok {
-		if err := b.Inherit(ctx, s.cfg.Key(path), h, whole && count != "" && count != "0", r); err != nil {
-			return nil, s.cfg.Fail("read the tags of", path, err)
+		if err := b.Inherit(ctx, s.cfg.Key(path), h, whole, count != "" && count != "0", r); err != nil {
+			return nil, s.cfg.Fail("read the tags and the ACL of", path, err)
 		}
 	}
 	return h, nil
+}
+
+// HasACLs implements the method that ufs.HasACLs calls.
+func (s *Store) HasACLs(ctx context.Context) bool {
+	b, ok := s.bucket.(ACLHolder)
+	return ok && b.HasACLs(ctx)
+}
+
+// checkACL refuses a write before it takes an ACL away that keepACL could not give back.
+func (s *Store) checkACL(ctx context.Context, path string, headers http.Header) error {
+	b, ok := s.bucket.(ACLKeeper)
+	if acl := headers.Get(ACLHeader); ok && acl != "" {
+		return errs.Wrap(b.CheckACL(ctx, s.cfg.Key(path), acl), "keep the file's ACL", "")
+	}
+	return nil
 }
 
 // keepACL gives a file that was just written the ACL in its headers, unless the write has.

@@ -54,7 +54,7 @@ func (s *Store) rename(ctx context.Context, from ufs.Info, to ufs.Draft, over st
 // move renames a file by one request, if it has an ACL that only this keeps.
 func (s *Store) move(ctx context.Context, from ufs.Info, to ufs.Draft, over string) (info ufs.Info, moved bool, err error) {
 	b, ok := s.bucket.(ACLKeeper)
-	if !ok || !b.HasACLs() {
+	if !ok || !b.HasACLs(ctx) {
 		return ufs.Info{}, false, nil
 	}
 	took := func() (bool, error) {

@@ -89,6 +89,9 @@ func (s *Store) commit(
 	if err := can.takes(d.Path); err != nil {
 		return ufs.Info{}, err
 	}
+	if err := s.checkACL(ctx, d.Path, headers); err != nil {
+		return ufs.Info{}, err
+	}
 	var info ufs.Info
 	took := func() (ours bool, err error) {
 		info, ours, err = s.madeBy(ctx, d, size)
