@@ -202,18 +202,27 @@ func copyOmissions(t *testing.T, b between) {
 	b.copy(t, job)
 	b.wantNames(t, job.Target, "images/a")
 
-	// A snapshot is named, and the copy that another job has made of it stays.
+	// A snapshot fails by name, and the copy that another job has made of it stays.
 	job = mirrorOf("/scratch/omissions", b.dst+"/all")
 	b.put(t, job.Source+"/a")
 	b.snapshot(t, b.cl, job.Source, job.Source+"/v1", client.SnapshotOptions{})
 	b.copy(t, copyOf(job.Source+"/v1", job.Target+"/v1"))
-	if j, named := b.try(t, job); j.State != client.JobSucceeded || j.LeftOut != 1 || !slices.Equal(named, []string{job.Source + "/v1"}) {
+	b.fails(t, job, "it is a snapshot", job.Source+"/v1")
+	job.Options.Include = []string{"a"}
+	b.fails(t, job, "it is a snapshot", job.Source+"/v1")
+
+	// One that a schedule has made of the source is only named.
+	job.Options.Include, job.Options.Exclude = nil, []string{"v1"}
+	scheduled := b.snapshot(t, b.cl, job.Source, job.Source+"/old", client.SnapshotOptions{Every: "@every 24h"}).Path
+	if j, named := b.try(t, job); j.State != client.JobSucceeded || j.LeftOut != 1 || !slices.Equal(named, []string{scheduled}) {
 		t.Errorf("the job names %q: %+v", named, j)
 	}
+	b.fails(t, copyOf(job.Source+"/old", b.dst+"/old"), "it is a snapshot", scheduled)
 
 	// This server takes names that it cannot list.
+	job.Options.Exclude = []string{"v1", "old/**"}
 	b.put(t, job.Source+"/bell\a", job.Source+"/line\nbreak")
-	b.fails(t, job, "cannot list this name", job.Source+"/bell\a", job.Source+"/v1")
+	b.fails(t, job, "cannot list this name", job.Source+"/bell\a")
 	b.put(t, "/scratch/archive/caf\xe9", "/scratch/archive/\xe9t\xe9/f")
 	b.fails(t, copyOf("/scratch/archive", job.Target), "not UTF-8", "/scratch/archive/caf\xe9", "/scratch/archive/\xe9t\xe9")
 	b.wantNames(t, job.Target, "a", "line\nbreak", "v1/"+manifestName, "v1/a")

@@ -159,6 +159,8 @@ func TestCopiesKeepTheTrustOfLinks(t *testing.T) {
 	if j, _ := h.try(t, mirrorOf("/scratch/home", "/nas/home")); j.State != client.JobSucceeded || j.LeftOut != 1 {
 		t.Errorf("the copy to a directory: %+v", j)
 	}
+	h.do(t, "copy /nas/home /scratch/restored")
+	h.wantLink(t, "/scratch/restored/bob/his")
 	if out, err := h.Run(t.Context(), "mv", "/scratch/home/bob/his", "/nas/home/bob/his"); err == nil {
 		t.Errorf("it was moved to a directory: %s", out)
 	}

@@ -60,7 +60,11 @@ type finisher struct {
 	changes  *errgroup.Group
 	dirs     []pair           // whose attributes are set when the pass leaves them, the innermost last
 	groups   map[string]*node // the target's first name of each file with several; nil if it lacks that
+	split    bool             // there are more such files than groups takes
 }
+
+var errSplit = errs.Errorf(errs.NoSpace, "a job keeps the hard links of %d files; further names have become separate files", maxGroups).
+	WithHint("copy the subdirectories by jobs of their own")
 
 func (c *Copy) finish(ctx context.Context, fail func(string, error)) error {
 	old, err := c.target.findManifests(ctx)
@@ -219,6 +223,9 @@ func (f *finisher) link(ctx context.Context, p pair) (later bool, _ error) {
 		if dst != nil {
 			f.groups[src.group] = &node{key: dst.key, stored: &stored{inode: dst.stored.inode}}
 		}
+	} else if !later && !f.split {
+		f.split = true
+		f.fail(f.source.path(src.key), errSplit)
 	}
 	inDir := len(f.dirs) > 0 && f.dirs[len(f.dirs)-1].a.key == src.key[:strings.LastIndexByte(src.key, '/')+1]
 	if first == nil || !inDir || dst != nil && dst.stored.inode.Number == first.stored.inode.Number {

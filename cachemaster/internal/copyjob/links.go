@@ -37,8 +37,8 @@ func (c *Copy) mayLink(r *record) error {
 	return c.job.Rights.Authorize(access.Change{Op: access.Symlink, Path: c.target.path(r.key), To: r.link, Root: string(c.to.Path)})
 }
 
-// whyWithheld returns a warning if the target gets a link in its manifest alone, for safety. One user's
-// link must not fail the backup of all.
+// whyWithheld returns a warning if the target gets a link in its manifest alone, for safety. A restore
+// brings it back, and one user's link must not fail the backup of all.
 func (c *Copy) whyWithheld(r *record) error {
 	if r.link == "" || r.key == "" || !holds(c.to, r.kind) {
 		return nil

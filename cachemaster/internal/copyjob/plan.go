@@ -10,13 +10,15 @@ import (
 	"unicode/utf8"
 
 	"millrace/cachemaster/namespace"
+	"millrace/cachemaster/tree"
 	"millrace/internal/errs"
+	"millrace/internal/nspath"
 	"millrace/internal/ufskind"
 	"millrace/loadjob"
 )
 
 // maxGroups bounds the files with several names that a pass remembers. Further ones become a file
-// for each name.
+// for each name, which fails the job.
 const maxGroups = 1 << 20
 
 // end stands for a key that is in no directory, not even the root.
@@ -133,13 +135,33 @@ func (p *planner) unlisted(src *node) {
 	switch excluded := !p.job.Options.Takes(&loadjob.FileEntry{Path: src.path}, p.job.Started); {
 	case errors.Is(src.err, errVanished):
 		p.catchUp.dirs++
-	case excluded && gap(src) == nil, p.catchUp.running && errors.Is(src.err, errSnapshot):
 	case errors.Is(src.err, errSnapshot):
-		p.fail(src.path, src.err)
+		p.leaveSnapshot(src)
+	case excluded && gap(src) == nil:
 	case gap(src) == nil:
 		p.fail(src.path, fmt.Errorf("%s; to copy without it, use --exclude", src.err.Error()))
 	default:
 		p.fail(src.path, src.err)
+	}
+}
+
+// leaveSnapshot reports a snapshot that is not excluded. One that a schedule has made of the source is no failure: it is an
+// earlier state of what the job copies, and is meant to expire.
+func (p *planner) leaveSnapshot(src *node) {
+	if p.catchUp.running || !(&loadjob.Options{Exclude: p.job.Options.Exclude}).TakesName(src.path) {
+		return
+	}
+	var made tree.Snapshot
+	at, _ := p.Namespace.PlaceOf(src.path)
+	_ = p.Modes.Trees(func(t *tree.Tx) error { // damage stops the master
+		made = t.Snapshot(t.At(at.Mount.ID, at.Path).GetSnapshot())
+		return nil
+	})
+	removed := !made.Exists()
+	if removed || made.GetSchedule() != 0 && nspath.Within(string(made.GetSource()), p.source.root) {
+		p.fail(src.path, src.err)
+	} else {
+		p.fail(src.path, fmt.Errorf("%s; to copy without it, use --exclude", src.err.Error()))
 	}
 }
 
@@ -253,8 +275,8 @@ func (p *planner) isShared(src, dst *node, later bool) bool {
 	if dst == nil || dst.ticket == nil || dst.stored.inode.Links < 2 || later {
 		return false
 	}
-	met := p.shared[dst.stored.inode.Number]
-	if len(p.shared) < maxGroups {
+	met := p.shared[dst.stored.inode.Number] || len(p.shared) == maxGroups
+	if !met {
 		p.shared[dst.stored.inode.Number] = true
 	}
 	return met || src.group == ""
