@@ -143,9 +143,6 @@ func (m *snapshotMaker) explain(ctx context.Context, out *printer, cl *client.Cl
 }
 
 func printMade(out *printer, s client.Snapshot) error {
-	if s.LeftOut > 0 {
-		out.warnAll(append(s.Reasons, plural(s.LeftOut, "name was", "names were")+" left out"))
-	}
 	if out.output == "json" {
 		return out.json(s)
 	}

@@ -1,7 +1,9 @@
 package cluster
 
 import (
+	"errors"
 	"net/http"
+	"os"
 	"slices"
 	"strings"
 	"sync"
@@ -151,6 +153,27 @@ func TestVersionOfADataSetByCopies(t *testing.T) {
 	d.bind(t, "/data/below/native")
 	d.wantDamaged(t, "/data/below/native")
 	d.wantDamaged(t, "/data/below")
+}
+
+func snapshotsOfDataSetsAreWhole(t *testing.T, u *uploading) {
+	dir := t.TempDir()
+	richTree(t, dir)
+	u.addUFS(t, "/whole", "native:", nil, "copies=1")
+	u.addUFS(t, "/local", "file://"+dir, nil, "write=through")
+	u.refuses(t, "/local/pipe", "snapshot", "create", "/local", "/whole/local")
+	must.OK(t, errors.Join(os.Remove(dir+"/pipe"), os.Remove(dir+"/private/twin"), os.Chmod(dir+"/run.sh", 0o750)))
+	u.run(t, "snapshot", "create", "/local", "/whole/local")
+	wantTree(t, in(u.mountOn(t, 0), "whole/local"), describeTree(t, dir))
+	wantPath(t, u.cl, "/whole/local/b/up", content("a.txt", 10))
+	if got := u.run(t, "snapshot", "diff", "/whole/local", "/local"); got != "" {
+		t.Errorf("it differs from its source: %s", got)
+	}
+
+	// It has the data of links that leave it.
+	must.OK(t, os.Symlink("../private", dir+"/a/beside"))
+	u.run(t, "snapshot", "create", "/local/a", "/whole/a")
+	wantPath(t, u.cl, "/whole/a/up", content("a.txt", 10))
+	wantPath(t, u.cl, "/whole/a/beside/key", content("private/key", 64))
 }
 
 // wantDamaged wants fsck to find these files below a path damaged, and nothing else.

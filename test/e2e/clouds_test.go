@@ -132,6 +132,7 @@ func TestLinksOfGcsfuse(t *testing.T) {
 	gcs := testenv.StartFakeGCS(t)
 	u := newUpOf(t, "file://"+t.TempDir(), []string{"MILLRACE_WORKER_DURABLE_DIR=" + segments}, true, "--ufs-opt", "write=through")
 	u.start()
+	u.run("ufs", "add", "/native", "native:")
 	for _, mode := range []string{"read-only", "through", "back"} {
 		uri, options := gcs.NewURI(), maps.Clone(gcs.Options)
 		options["write"] = "through"
@@ -151,8 +152,12 @@ func TestLinksOfGcsfuse(t *testing.T) {
 		u.run("ufs", "add", path, uri, "--ufs-opt", "write="+mode, "--ufs-opt", "anonymous=true", "--ufs-opt", "endpoint="+options["endpoint"])
 		u.run("ufs", "add", path+"-cold", uri, "--ufs-opt", "anonymous=true", "--ufs-opt", "endpoint="+options["endpoint"])
 		u.run("copy", path+"-cold", "/copy-"+mode)
-		if target, err := os.Readlink(u.MountPoint + "/copy-" + mode + "/latest"); target != "stable" {
-			t.Errorf("the copy of a link to a directory leads to %q: %v", target, err)
+		u.run("ufs", "add", path+"-unseen", uri, "--ufs-opt", "anonymous=true", "--ufs-opt", "endpoint="+options["endpoint"])
+		u.run("snapshot", "create", "--no-copy", path+"-unseen", "/native/"+mode)
+		for _, copied := range []string{"/copy-" + mode, "/native/" + mode} {
+			if target, err := os.Readlink(u.MountPoint + copied + "/latest"); target != "stable" {
+				t.Errorf("in %s a link to a directory leads to %q: %v", copied, target, err)
+			}
 		}
 		if got := u.run("cat", path+"/latest/config") + " " + u.run("ls", path+"/next"); got != "weights config\n" {
 			t.Errorf("%s: the commands print %q", mode, got)
@@ -171,5 +176,10 @@ func TestLinksOfGcsfuse(t *testing.T) {
 		if target != "../blobs/3f9a" || string(data) != "weights" {
 			t.Errorf("%s: the link leads to %q with %q: %v, %v", mode, target, data, err, failed)
 		}
+	}
+	must.OK(t, gcs.Emulator.Put(t.Context(), "odd//key", strings.NewReader("x"), 1))
+	u.run("ufs", "add", "/odd", gcs.Emulator.URI, "--ufs-opt", "anonymous=true", "--ufs-opt", "endpoint="+gcs.Options["endpoint"])
+	if _, err := u.try("snapshot", "create", "--no-copy", "/odd", "/native/odd"); err == nil || !strings.Contains(err.Error(), "odd//key") {
+		t.Errorf("a snapshot of a key that is no path: %v", err)
 	}
 }

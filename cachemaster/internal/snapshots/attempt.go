@@ -21,14 +21,13 @@ type attempt struct {
 	spool  *spool
 	maker  *access.Account // nil if modes do not apply
 
-	number  uint64
-	root    uint64
-	leftOut *api.SnapshotTotals
+	number uint64
+	root   uint64
 }
 
 func (s *Service) attempt(ctx context.Context, j tree.Snapshot, r *run) (err error) {
 	ctx = modes.Resume(ctx, j.GetAccount())
-	a := &attempt{s: s, job: j, run: r, maker: access.AccountIn(ctx), leftOut: &api.SnapshotTotals{}}
+	a := &attempt{s: s, job: j, run: r, maker: access.AccountIn(ctx)}
 	slots, list := s.runs.objects, a.listObjects
 	if j.GetMethod() == share {
 		slots, list = s.runs.trees, a.listTree
@@ -104,8 +103,7 @@ func (a *attempt) build(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
-	totals := a.leftOut
-	totals.Files, totals.Bytes = a.run.found.files.Load(), a.run.found.bytes.Load()
+	totals := &api.SnapshotTotals{Files: a.run.found.files.Load(), Bytes: a.run.found.bytes.Load()}
 	_, err = a.step(ctx, &api.TreeSnapshotStep{Step: &api.TreeSnapshotStep_Publish{Publish: totals}})
 	return err
 }

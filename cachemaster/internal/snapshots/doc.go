@@ -10,5 +10,5 @@
 //   - A tree is published whole or not at all. A new leader wipes it, and begins again.
 //   - No transaction of the state file waits for Raft, a worker or an under-store.
 //   - The memory of a job grows with the depth and the hard links of its source, not with its files.
-//   - A name of the source is in the tree, is reported as left out, or fails the job.
+//   - A name of the source is in the tree, or fails the job. Only snapshots are left out.
 package snapshots

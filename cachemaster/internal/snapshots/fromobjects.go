@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"path"
 	"slices"
 	"strings"
@@ -12,7 +11,6 @@ import (
 
 	"millrace/api"
 	"millrace/api/wire"
-	"millrace/cachemaster/internal/convert"
 	"millrace/cachemaster/internal/manifest"
 	"millrace/cachemaster/namespace"
 	"millrace/cachemaster/tree"
@@ -20,9 +18,6 @@ import (
 	"millrace/internal/errs"
 	"millrace/ufs"
 )
-
-// maxReasons bounds the names that a snapshot remembers as left out.
-const maxReasons = 5
 
 // listObjects spools what an under-store has at and below the source. It asks the under-store
 // itself: the namespace may answer from its cache.
@@ -42,7 +37,7 @@ func (a *attempt) listObjects(ctx context.Context) error {
 		return a.s.Namespace.IndexLine(ctx, a.source.Mount, &info)
 	}
 	w.mark = func(p string, link *api.TreeInode, trust attr.Trust) error { return a.markLink(ctx, p, link, trust) }
-	w.modes = newSourceModes(ctx, a, store)
+	w.modes, w.xattrs = newSourceModes(ctx, a, store), xattrsIn(ctx, store)
 	if v, ok := ufs.As[ufs.Versioner](store); ok && a.job.GetMethod() == versions {
 		w.object = probed(ctx, store, v.VersionIDs(ctx, a.source.Path))
 	}
@@ -59,8 +54,24 @@ func (a *attempt) listObjects(ctx context.Context) error {
 		return err
 	case top.Type == ufs.File:
 		return w.addFile(0, "", top)
+	case namespace.IsFileSystem(a.source.Mount):
+		return w.walkDir(ctx, store, "", top)
 	}
-	return w.walk(ctx, store, top)
+	return w.walk(ctx, store, "", top)
+}
+
+// xattrsIn returns a function that reads the extended attributes of a name, if the under-store shows them.
+func xattrsIn(ctx context.Context, store ufs.Store) func(ufs.Info) ([]*api.Xattr, error) {
+	attributes, has := ufs.As[ufs.Attributes](store)
+	return func(info ufs.Info) (_ []*api.Xattr, err error) {
+		var c attr.Change
+		if has && info.Attr != nil && !isLink(info) {
+			if c.Xattrs, err = attributes.Xattrs(ctx, info.Path); errors.Is(err, errs.Unsupported) {
+				err = nil
+			}
+		}
+		return wire.FromChange(c).GetXattrs(), err
+	}
 }
 
 func (a *attempt) byKey(file ufs.Info) (ufs.Object, error) {
@@ -85,13 +96,14 @@ func probed(ctx context.Context, store ufs.Store, object func(ufs.Info) (ufs.Obj
 	}
 }
 
-// objectWalk makes a tree of a recursive listing.
+// objectWalk makes a tree of the listings of an under-store.
 type objectWalk struct {
 	*attempt
 
 	object func(ufs.Info) (ufs.Object, error)
 	line   func(ufs.Info) (*manifest.Line, error)
 	modes  func(ufs.Info) (*attr.Attr, error)
+	xattrs func(ufs.Info) ([]*api.Xattr, error)
 	mark   func(string, *api.TreeInode, attr.Trust) error
 	parent tree.Inode // of the snapshot, whose owner its files get
 	open   []openDir  // from the top down to the last name
@@ -105,39 +117,93 @@ type openDir struct {
 	files []string
 }
 
-func (w *objectWalk) walk(ctx context.Context, store ufs.Store, top ufs.Info) error {
-	if err := w.openDir("", top); err != nil {
+// walk spools a directory by one recursive listing, which follows the links of a file system.
+func (w *objectWalk) walk(ctx context.Context, store ufs.Store, name string, top ufs.Info) error {
+	if err := w.openDir(name, top); err != nil {
 		return err
 	}
-	var failed error
-	options := ufs.ListOptions{Recursive: true, Markers: true, LeftOut: func(o ufs.LeftOut) {
-		if errors.Is(o.Err, errs.Unsupported) {
-			w.leaveOut(o)
-		} else {
-			failed = cmp.Or(failed, errs.WrapOnce(o.Err, "list", w.pathOf(o.Path)))
+	return w.list(ctx, store, top.Path, ufs.ListOptions{Recursive: true, Markers: true}, func(info ufs.Info) error {
+		w.s.Namespace.Passed(w.source.Mount, top.Path, "", info.Key())
+		if rest, below := strings.CutPrefix(info.Path, ufs.Join(w.source.Path, "")); below && rest != "" && !w.isIndex(info.Path) {
+			return w.add(strings.Split(rest, "/"), info)
 		}
-	}}
-	for info, err := range store.List(ctx, top.Path, options) {
+		return nil
+	})
+}
+
+// walkDir spools a directory of a file system, whose recursive listing has neither directories nor all links.
+func (w *objectWalk) walkDir(ctx context.Context, store ufs.Store, name string, dir ufs.Info) error {
+	if err := w.openDir(name, dir); err != nil {
+		return errs.WrapOnce(err, "add", w.pathOf(dir.Path))
+	}
+	depth := len(w.open)
+	var below []ufs.Info // one listing is open at a time
+	err := w.list(ctx, store, dir.Path, ufs.ListOptions{}, func(info ufs.Info) (err error) {
+		switch _, name := ufs.Split(info.Path); {
+		case w.staysLink(info):
+			err = w.addLink(w.open[depth-1].index, name, info)
+		case info.Type == ufs.Dir:
+			below = append(below, info)
+		default:
+			err = w.addFile(w.open[depth-1].index, name, info)
+		}
+		return unlessRemoved(err)
+	})
+	for i := 0; i < len(below) && err == nil; i++ {
+		_, name := ufs.Split(below[i].Path)
+		w.open = w.open[:depth]
+		walk := w.walkDir
+		if isLink(below[i]) {
+			walk = w.walk
+		}
+		err = unlessRemoved(walk(ctx, store, name, below[i]))
+	}
+	return err
+}
+
+func isLink(info ufs.Info) bool { return info.Attr != nil && info.Attr.Link != "" }
+
+// staysLink is false for a link to data beside the source. The snapshot gets that data, which would be missing or change otherwise.
+func (w *objectWalk) staysLink(info ufs.Info) bool {
+	if !isLink(info) {
+		return false
+	}
+	_, inside := namespace.LinkTarget(strings.TrimPrefix(info.Path, ufs.Join(w.source.Path, "")), info.Attr.Link)
+	return inside || !info.Attr.Followed
+}
+
+// list fails for a name that the listing leaves out.
+func (w *objectWalk) list(ctx context.Context, store ufs.Store, dir string, o ufs.ListOptions, add func(ufs.Info) error) (failed error) {
+	o.LeftOut = func(left ufs.LeftOut) {
+		if errors.Is(left.Err, errs.Unsupported) {
+			left.Err = cannotHold(left.Err.Error())
+		}
+		failed = cmp.Or(failed, errs.WrapOnce(left.Err, "list", w.pathOf(left.Path)))
+	}
+	for info, err := range store.List(ctx, dir, o) {
 		if err = cmp.Or(failed, err); err != nil {
 			return err
 		}
-		w.s.Namespace.Passed(w.source.Mount, top.Path, "", info.Key())
-		if rest, below := strings.CutPrefix(info.Path, ufs.Join(top.Path, "")); below && rest != "" && !w.isIndex(info.Path) {
-			failed = errs.WrapOnce(w.add(strings.Split(rest, "/"), info), "add", w.pathOf(info.Path))
-		}
+		failed = errs.WrapOnce(add(info), "add", w.pathOf(info.Path))
 	}
 	return failed
+}
+
+func cannotHold(why string) error {
+	return errs.Errorf(errs.Unsupported, "%s", why).WithHint("remove or rename it, or leave it out with `millrace copy --exclude`")
+}
+
+// unlessRemoved returns nil for the error of a name that is gone since it was listed.
+func unlessRemoved(err error) error {
+	if errors.Is(err, errs.NotFound) {
+		return nil
+	}
+	return err
 }
 
 func (w *objectWalk) isIndex(p string) bool { return ufs.CheckNotIndex(w.source.Mount.URI, p) != nil }
 
 func (a *attempt) pathOf(p string) string { return namespace.Absolute(string(a.source.Mount.Path), p) }
-
-func (w *objectWalk) leaveOut(o ufs.LeftOut) {
-	if w.leftOut.LeftOut++; len(w.leftOut.GetReasons()) < maxReasons {
-		w.leftOut.Reasons = append(w.leftOut.Reasons, []byte(convert.Reason(fmt.Sprintf("%s: %v", w.pathOf(o.Path), o.Err))))
-	}
-}
 
 // add spools a file or a directory's marker, and the directories above it that are new.
 func (w *objectWalk) add(names []string, info ufs.Info) error {
@@ -150,8 +216,7 @@ func (w *objectWalk) add(names []string, info ufs.Info) error {
 			continue
 		}
 		if w.open = w.open[:i+1]; slices.Contains(w.open[i].files, name) {
-			w.leaveOut(ufs.LeftOut{Path: info.Path, Err: errors.New("a file has the name of a directory above it")})
-			return nil
+			return cannotHold("a file has the name of a directory above it")
 		}
 		if err := w.openDir(name, ufs.Info{Path: ufs.Join(w.source.Path, strings.Join(dirs[:i+1], "/"))}); err != nil {
 			return err
@@ -163,10 +228,17 @@ func (w *objectWalk) add(names []string, info ufs.Info) error {
 	w.open = w.open[:len(dirs)+1]
 	dir, name := &w.open[len(dirs)], names[len(dirs)]
 	dir.files = append(slices.DeleteFunc(dir.files, func(f string) bool { return !strings.HasPrefix(name, f) }), name)
-	if err := w.addFile(dir.index, name, info); !errors.Is(err, errs.NotFound) { // else it was removed meanwhile
+	return unlessRemoved(w.addFile(dir.index, name, info))
+}
+
+// addLink spools a symbolic link of a file system.
+func (w *objectWalk) addLink(dir uint64, name string, info ufs.Info) error {
+	a, n := info.Attr, w.inodeOf(syscall.S_IFLNK|0o777, ufs.Info{})
+	n.Uid, n.Gid, n.Target, n.Size = a.UID, a.GID, []byte(a.Link), int64(len(a.Link))
+	if err := w.mark(info.Path, n, a.Trust); err != nil {
 		return err
 	}
-	return nil
+	return w.noteAt(info, &api.TreeNode{Index: w.spool.inodes, Dir: dir, Name: []byte(name), Inode: n})
 }
 
 func (w *objectWalk) openDir(name string, info ufs.Info) (err error) {
@@ -178,7 +250,7 @@ func (w *objectWalk) openDir(name string, info ufs.Info) (err error) {
 	if len(w.open) > 0 {
 		node.Dir = w.open[len(w.open)-1].index
 	}
-	err = w.noteAt(ufs.Info{Path: info.Path, Type: ufs.Dir}, node)
+	err = w.noteAt(ufs.Info{Path: info.Path, Type: ufs.Dir, Attr: info.Attr}, node)
 	w.open = append(w.open, openDir{name: name, index: node.GetIndex()})
 	return err
 }
@@ -201,9 +273,12 @@ func (w *objectWalk) addFile(dir uint64, name string, info ufs.Info) error {
 func (w *objectWalk) noteAt(info ufs.Info, node *api.TreeNode) error {
 	var held *api.TreeNode
 	line, err := w.line(info)
+	if err == nil {
+		node.Xattrs, err = w.xattrs(info)
+	}
 	if err == nil && w.source.Mount.Back != nil {
 		err = w.s.Store.Trees(func(t *tree.Tx) error {
-			if n := t.At(w.source.Mount.ID, info.Path); n.Exists() && n.IsDir() == (node.GetOrigin() == nil) {
+			if n := t.At(w.source.Mount.ID, info.Path); n.Exists() && n.IsDir() == (tree.Inode{TreeInode: node.GetInode()}).IsDir() {
 				held = t.Node(n)
 			}
 			return nil
@@ -216,7 +291,10 @@ func (w *objectWalk) noteAt(info ufs.Info, node *api.TreeNode) error {
 		w.takeLine(node, line)
 		err = cmp.Or(err, w.mark(info.Path, node.GetInode(), line.IndexTrust()))
 	}
-	return cmp.Or(err, w.note(node, node.GetOrigin().GetSize()))
+	if err != nil {
+		return err
+	}
+	return w.note(node, node.GetOrigin().GetSize())
 }
 
 func (w *objectWalk) takeLine(node *api.TreeNode, l *manifest.Line) {
