@@ -229,10 +229,11 @@ func (n *Namespace) isFresh(m fsm.Mount, last search, maxAge time.Duration) bool
 // searchPlace asks the under-store. told says that clients may have answers from before.
 func (n *Namespace) searchPlace(ctx context.Context, m fsm.Mount, x *mountIndex, p attrindex.Place, told bool) (found bool, _ error) {
 	found, changed, err := x.Search(ctx, p, n.opener(m.ID, n.stores.useBucket))
+	if attrindex.IsLasting(err) {
+		n.stores.log.WarnContext(ctx, warnUnread, "path", string(m.Path), "error", err)
+		err = nil // see withoutIndex
+	}
 	switch {
-	case attrindex.IsLasting(err):
-		n.stores.log.WarnContext(ctx, "links, modes and times may not be shown", "path", string(m.Path), "error", err)
-		return false, nil
 	case err != nil || !found:
 		return false, err
 	case told:

@@ -4,7 +4,9 @@ import (
 	"context"
 	"errors"
 	"iter"
+	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"millrace/cachemaster/fsm"
@@ -63,6 +65,12 @@ func (l *linkWalk) stat(ctx context.Context, p string) (statAnswer, error) {
 	if err := l.search(ctx, dir); err != nil {
 		return answer, err
 	}
+	if answer.err != nil && dir != "" && l.x.Unread(dir) != nil { // the way may lead through a link that it has
+		if _, err := l.stat(ctx, dir); err != nil {
+			return answer, err
+		}
+		return l.statKnown(ctx, p)
+	}
 	if answer.err != nil && l.leadsThroughLink(ctx, dir) || l.x.news.Load() != news {
 		return l.statKnown(ctx, p)
 	}
@@ -71,7 +79,7 @@ func (l *linkWalk) stat(ctx context.Context, p string) (statAnswer, error) {
 
 // leadsThroughLink looks at the names on the way to dir, where those may be marked links that no listing has shown yet.
 func (l *linkWalk) leadsThroughLink(ctx context.Context, dir string) bool {
-	if dir == "" || !ufskind.Of(l.mount.URI).MarksLinks {
+	if dir == "" || !ufskind.Of(l.mount.URI).MarksLinks && l.x.Unread(dir) == nil {
 		return false
 	}
 	before := l.followed
@@ -222,7 +230,7 @@ func (l *linkWalk) lineOf(ctx context.Context, info *ufs.Info) (*manifest.Line, 
 	}
 	line := l.x.Get(lineKey(info))
 	checked, empty := l.x.State()
-	young := !empty && (line == nil || line.Tag != info.Tag) && info.Type == ufs.File && checked.Sub(info.MTime) < indexLag
+	young := lacksLine(info, line) && (!empty && checked.Sub(info.MTime) < indexLag || isDamage(l.x.Unread(info.Path)))
 	if young || checked.IsZero() {
 		if err := l.n.refreshIndex(ctx, l.index, l.mount, l.x, young); err != nil {
 			return nil, err
@@ -232,9 +240,69 @@ func (l *linkWalk) lineOf(ctx context.Context, info *ufs.Info) (*manifest.Line, 
 		if dir, _ := ufs.Split(info.Path); young {
 			l.searchSoon(ctx, dir)
 		}
-		line = l.x.Get(lineKey(info))
 	}
-	return l.matching(ctx, line, info)
+	if err := l.withoutIndex(ctx, info); err != nil {
+		return nil, &UFSError{Err: err}
+	}
+	return l.matching(ctx, l.x.Get(lineKey(info)), info)
+}
+
+func lacksLine(info *ufs.Info, line *manifest.Line) bool {
+	return info.Type == ufs.File && (line == nil || line.Tag != info.Tag)
+}
+
+func isDamage(unread error) bool { return unread != nil && !errors.Is(unread, errs.Permission) }
+
+// withoutIndex deals with a file whose line may be in an index that cannot be read. Credentials for a part of a bucket are
+// no fault, so for them the object's own metadata tells whether it is a link.
+func (l *linkWalk) withoutIndex(ctx context.Context, info *ufs.Info) error {
+	unread := l.x.Unread(info.Path)
+	if unread == nil || info.Attr != nil || !lacksLine(info, l.x.Get(info.Path)) {
+		return nil
+	} else if isDamage(unread) {
+		return errs.Errorf(errs.Corrupt, "it may be a symbolic link: %s", unread.Error()).
+			WithHint("the option index=off shows plain objects")
+	}
+	if tag, _ := l.x.plain.Get(info.Path); tag == info.Tag || info.Size == 0 || info.Size > attr.MaxLink {
+		return nil
+	}
+	switch line, err := l.x.FromMetadata(ctx, *info); {
+	case Passing(err):
+		return err
+	case err != nil: // so does a read of this version
+	case line.Link == "":
+		l.x.plain.Add(info.Path, info.Tag)
+	default:
+		l.x.NoteLink(&ufs.Info{Path: info.Path, Tag: info.Tag, Link: string(line.Link)})
+	}
+	return nil
+}
+
+// describedAhead has the requests of withoutIndex for a list run in parallel.
+func (l *linkWalk) describedAhead(ctx context.Context, list iter.Seq2[File, error]) iter.Seq2[File, error] {
+	return func(yield func(File, error) bool) {
+		var held []File
+		var requests sync.WaitGroup
+		release := func() bool {
+			requests.Wait()
+			defer func() { held = held[:0] }()
+			return !slices.ContainsFunc(held, func(f File) bool { return !yield(f, nil) })
+		}
+		for f, err := range list {
+			if err != nil || !errors.Is(l.x.Unread(f.Info.Path), errs.Permission) {
+				if !release() || !yield(f, err) {
+					return
+				}
+				continue
+			}
+			info := f.Info
+			requests.Go(func() { _ = l.withoutIndex(ctx, &info) }) // its turn tries again
+			if held = append(held, f); len(held) == describeAhead && !release() {
+				return
+			}
+		}
+		release()
+	}
 }
 
 // lineKey returns the path of the line of a file or directory.
@@ -300,7 +368,7 @@ func (l *linkWalk) list(ctx context.Context, at Place, q listQuery) iter.Seq2[Fi
 			yield(File{}, err)
 			return
 		}
-		for f, err := range l.below.list(ctx, l.index, Place{at.Mount, dir}, q) {
+		for f, err := range l.describedAhead(ctx, l.below.list(ctx, l.index, Place{at.Mount, dir}, q)) {
 			shown := true
 			if err == nil {
 				shown, err = l.describeListed(ctx, dir, &f, &q)

@@ -23,6 +23,10 @@ const (
 	indexPause = time.Second
 	// indexLag is for how long after its upload an object may lack its line.
 	indexLag = 30 * time.Second
+	// describeAhead bounds the objects of a list whose metadata is read at a time.
+	describeAhead = 64
+
+	warnUnread = "an attribute index cannot be read"
 )
 
 // mountIndex is the index of one mount.
@@ -34,6 +38,8 @@ type mountIndex struct {
 	// These are of the search for indexes; see discover.go.
 	searched *lru.Cache[string, search]
 	news     atomic.Uint64 // counts the searches that have found one; at least 1 once a marked link was seen
+
+	plain *lru.Cache[string, string] // the tags of objects whose metadata says that they are no links, by their paths
 }
 
 // Index returns the attribute index of a mount; nil if it uses none.
@@ -68,7 +74,8 @@ func (n *Namespace) possibleIndex(m fsm.Mount) *mountIndex {
 	defer n.indexMu.Unlock()
 	if n.indexes[m.ID] == nil {
 		searched, _ := lru.New[string, search](maxSearched) // the size is positive
-		n.indexes[m.ID] = &mountIndex{Index: attrindex.New(n.opener(m.ID, n.stores.Use)), searched: searched}
+		plain, _ := lru.New[string, string](maxSearched)
+		n.indexes[m.ID] = &mountIndex{Index: attrindex.New(n.opener(m.ID, n.stores.Use)), searched: searched, plain: plain}
 	}
 	return n.indexes[m.ID]
 }
@@ -113,7 +120,7 @@ func (n *Namespace) refreshIndex(ctx context.Context, index uint64, m fsm.Mount,
 		changed, err := x.Refresh(ctx)
 		switch {
 		case attrindex.IsLasting(err):
-			n.stores.log.WarnContext(ctx, "links, modes and times may not be shown", "path", string(m.Path), "error", err)
+			n.stores.log.WarnContext(ctx, warnUnread, "path", string(m.Path), "error", err)
 		case err != nil:
 			return err
 		case !checked.IsZero():

@@ -3,12 +3,14 @@ package namespace
 import (
 	"path"
 	"strings"
+	"syscall"
 
 	"millrace/cachemaster/fsm"
 	"millrace/cachemaster/tree"
 	"millrace/internal/access"
 	"millrace/internal/attr"
 	"millrace/internal/errs"
+	"millrace/internal/ufskind"
 )
 
 // LinkTarget returns the path that a link at p leads to; false if that is not below the root.
@@ -42,6 +44,23 @@ func (n *Namespace) TrustOf(link Place, target string, origin attr.Origin) (attr
 			WithHint("if it is meant so, an administrator can make it with `ln -s`")
 	}
 	return trust, nil
+}
+
+// CheckStorable refuses a kind of file, by its S_IFMT bits, that an under-store has only with write=back. linked says
+// that it has several names.
+func CheckStorable(uri string, kind uint32, linked bool) error {
+	var what string
+	switch store := ufskind.Of(uri); {
+	case kind == syscall.S_IFDIR, kind == syscall.S_IFLNK && (store.Links || store.Bucket), kind == syscall.S_IFREG && !linked:
+		return nil
+	case kind == syscall.S_IFREG:
+		what = "a hard link"
+	case kind == syscall.S_IFLNK:
+		what = "a symbolic link"
+	default:
+		what = "a pipe, socket or device"
+	}
+	return errs.Errorf(errs.Unsupported, "only write=back keeps %s in this under-store", what)
 }
 
 // hasRealLinks reports whether a mount keeps no trust with its links, which anybody may have made past Millrace.

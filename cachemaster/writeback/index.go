@@ -158,7 +158,9 @@ func (v *volume) scanForIndex(ctx context.Context, m fsm.Mount, x *attrindex.Ind
 			return ctx.Err()
 		})
 		if checked, _ := x.State(); more && err == nil && checked.IsZero() { // until then it remembers every removal
-			_, err = x.Refresh(ctx)
+			if _, err = x.Refresh(ctx); attrindex.IsLasting(err) { // the save fails for it too, and has all lines for the next one
+				err = nil
+			}
 		}
 	}
 	return err

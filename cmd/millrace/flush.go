@@ -29,8 +29,8 @@ has it. It also retries the changes that the under-store has refused. While the 
 unreachable, it says why and waits; Ctrl-C and --timeout end the wait, not the uploads.
 
 It exits 1 if a change is refused, or if somebody else has written the same object, and lists
-these. It also exits 1 if PATH does not exist, unless it was removed lately. On paths without
-write=back there is nothing to wait for.
+these. It also exits 1 if the bucket refuses the index of links and modes, and if PATH does not
+exist, unless it was removed lately. On paths without write=back there is nothing to wait for.
 
 After a restore or recovery of the masters, uploads are suspended, since outdated changes could
 replace or delete newer objects. Check "millrace pending", discard what you do not want, and then

@@ -181,6 +181,114 @@ func flushOfAMistypedPathFails(t *testing.T, u *uploading) {
 		u.run(t, "flush", p)
 	}
 	u.shows(t, map[string][]byte{"runs/7/model": nil})
+	u.write(t, "runs/7/next", client.WriteOptions{}, []byte("weights"))
+	wantError(t, u.cl.Flush(bounded(t), "/back/runs/7/nxet", client.FlushOptions{}), client.ErrNotFound)
+	u.run(t, "flush", "/back/runs/7/model")
+}
+
+func (u *uploading) symlink(t *testing.T, key, target string) {
+	t.Helper()
+	must.OK(t, second(u.cl.Symlink(bounded(t), "/back/"+key, target, client.AttrChange{})))
+}
+
+// denyIndex has the bucket refuse these methods for every index.
+func (u *uploading) denyIndex(methods ...string) {
+	u.proxy.Inject(func(r *http.Request, _ string) (f testenv.Fault) {
+		if slices.Contains(methods, r.Method) && strings.HasSuffix(r.URL.Path, indexObject) {
+			f.Status, f.Code = http.StatusForbidden, "AccessDenied"
+		}
+		return f
+	})
+}
+
+func flushFailsIfTheIndexIsRefused(t *testing.T, u *uploading) {
+	u.denyIndex(http.MethodPut)
+	defer u.proxy.Inject(nil)
+	u.write(t, "plain/f", client.WriteOptions{}, []byte("weights"))
+	u.write(t, "run/f", client.WriteOptions{}, []byte("weights"))
+	u.symlink(t, "run/latest", "f")
+	for _, p := range []string{"/", "/back/run", "/back/run/latest"} {
+		u.refuses(t, indexObject, "flush", p)
+	}
+	u.run(t, "flush", "/back/plain")
+	u.proxy.Inject(nil)
+	if u.run(t, "flush", "/back/run"); u.get(t, indexObject) == nil {
+		t.Error("the flush ended without the index")
+	}
+}
+
+func unreadableIndexHidesNoLink(t *testing.T, u *uploading) {
+	data, options := []byte("weights"), u.bucket.S3.Options(t)
+	options["endpoint"] = u.proxy.Endpoint
+	u.write(t, "team/v1/f", client.WriteOptions{}, data)
+	u.symlink(t, "team/latest", "v1/f")
+	u.symlink(t, "team/current", "v1")
+	u.run(t, "flush")
+
+	// Credentials that may list the bucket, and read only team/.
+	defer u.proxy.Inject(nil)
+	for i, denied := range [][]string{{http.MethodGet}, {http.MethodGet, http.MethodHead}} {
+		u.denyIndex(denied...)
+		for _, prefix := range []string{"", "team"} {
+			at := fmt.Sprint("/scoped", i, prefix)
+			u.addUFS(t, at, u.bucket.URI(prefix), options)
+			u.addUFS(t, at+"-listed", u.bucket.URI(prefix), options)
+			team := strings.TrimPrefix("team", prefix)
+			for _, p := range []string{"current/f", "latest", "v1/f"} {
+				wantPath(t, u.cl, path.Join(at, team, p), data)
+			}
+			var links []string
+			for e, err := range u.cl.List(bounded(t), path.Join(at+"-listed", team), client.ListOptions{}) {
+				if must.OK(t, err); e.IsLink() {
+					links = append(links, path.Base(e.Path))
+				}
+			}
+			if !slices.Equal(links, []string{"current", "latest"}) {
+				t.Errorf("%s lists the links %q", at, links)
+			}
+		}
+	}
+	// Credentials that may not list outside of it either.
+	u.proxy.Inject(func(r *http.Request, _ string) (f testenv.Fault) {
+		if !strings.Contains(r.URL.Path+"/"+r.URL.Query().Get("prefix"), "/team/") {
+			f.Status, f.Code = http.StatusForbidden, "AccessDenied"
+		}
+		return f
+	})
+	u.addUFS(t, "/confined", u.bucket.URI("team"), options)
+	wantPath(t, u.cl, "/confined/v1/f", data)
+	u.proxy.Inject(nil)
+
+	index := u.get(t, indexObject)
+	u.put(t, indexObject, index[:30])
+	for at, prefix := range map[string]string{"/damaged": "", "/damaged-above": "team"} {
+		u.addUFS(t, at, u.bucket.URI(prefix), options)
+		dir := path.Join(at, strings.TrimPrefix("team", prefix))
+		u.refuses(t, indexObject, "cat", dir+"/current/f")
+		u.refuses(t, indexObject, "cat", dir+"/latest")
+		u.refuses(t, indexObject, "ls", dir)
+	}
+	u.put(t, indexObject, index)
+	for _, dir := range []string{"/damaged/team", "/damaged-above"} {
+		eventually(t, "the repaired index is read", func() bool {
+			got, _ := readPath(t.Context(), u.cl, dir+"/latest")
+			return slices.Equal(got, data)
+		})
+	}
+}
+
+func leavingKeepsEveryFile(t *testing.T, u *uploading) {
+	m := u.mountOn(t, 0)
+	putFile(t, in(m, "back/f"), []byte("weights"))
+	must.OK(t, unix.Mkfifo(in(m, "back/pipe"), 0o644))
+	u.refuses(t, "/back/pipe", "ufs", "set", "/back", "write=read-only")
+	must.OK(t, errors.Join(os.Remove(in(m, "back/pipe")), os.Link(in(m, "back/f"), in(m, "back/twin"))))
+	u.refuses(t, "hard link", "ufs", "set", "/back", "write=through")
+	must.OK(t, os.Remove(in(m, "back/twin")))
+	u.run(t, "ufs", "set", "/back", "write=through")
+	if os.Link(in(m, "back/f"), in(m, "back/twin")) == nil || unix.Mkfifo(in(m, "back/pipe"), 0o644) == nil {
+		t.Error("a hard link or a pipe was made under write=through")
+	}
 }
 
 // `up` gives up its last flush only if that has a cause, so one that waits for the index must have it.

@@ -174,6 +174,8 @@ func TestWriteBackOfOneHost(t *testing.T) {
 		"bindings": otherBindingsSeeLinksModesAndTimes, "flush": flushSaysWhyTheIndexIsNotSaved, "jobs": jobsUseTheIndex,
 		"others": writersMeetWhatOthersHaveStored, "paths": writersByPathUnderWriteBack, "operations": operationsOnWriteBack,
 		"prefixes": otherPrefixesSeeTheSame, "transfers": transfersAreWhole, "mistyped": flushOfAMistypedPathFails,
+		"refused index": flushFailsIfTheIndexIsRefused, "unreadable index": unreadableIndexHidesNoLink, "leaving": leavingKeepsEveryFile,
+		"snapshots": snapshotsOfDataSetsAreWhole,
 	})
 }
 

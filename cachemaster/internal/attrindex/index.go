@@ -7,17 +7,21 @@
 // Invariants:
 //   - A line holds only for the object with its tag. But a private file stays private in every version.
 //   - Of the lines that several indexes have for a name, the latest holds.
+//   - An index that is known to exist never counts as empty because it cannot be read.
 //   - No line has a set-ID bit, or makes a device.
 //   - The object is replaced only in the version that was read, so several clusters can share it.
 package attrindex
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"maps"
 	"reflect"
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -27,6 +31,7 @@ import (
 	"millrace/cachemaster/fsm"
 	"millrace/cachemaster/internal/manifest"
 	"millrace/internal/attr"
+	"millrace/internal/errs"
 	"millrace/ufs"
 )
 
@@ -52,6 +57,9 @@ type Index struct {
 	stored   ufs.Info                    // the object; the zero value if there is none
 	checked  time.Time                   // when it was last looked up; zero before that
 	unusable error                       // why that version cannot be read
+
+	denied  atomic.Bool // the object exists, and the credentials may not read it
+	refused atomic.Bool // the last save has failed, and retries do not mend that
 
 	others others
 }
@@ -93,6 +101,45 @@ func (x *Index) State() (checked time.Time, empty bool) {
 // Unsaved reports whether Save has something to do.
 func (x *Index) Unsaved() bool {
 	return x.isChanged() || slices.ContainsFunc(x.others.all(), func(o *other) bool { return o.isChanged() })
+}
+
+// Refused reports whether the last save was refused, and a change at or below a path is not saved.
+func (x *Index) Refused(dir string) bool {
+	return x.refused.Load() && (x.isChangedAt("", dir) ||
+		slices.ContainsFunc(x.others.all(), func(o *other) bool { return o.isChangedAt(o.Dir, dir) }))
+}
+
+// isChangedAt is isChanged for a part of the binding, in whose directory root the index is.
+func (x *Index) isChangedAt(root, dir string) bool {
+	x.mu.RLock()
+	defer x.mu.RUnlock()
+	for p := range x.changes {
+		if strings.HasPrefix(ufs.Join(root, string(p))+"/", ufs.Join(dir, "")) {
+			return true
+		}
+	}
+	return false
+}
+
+// Unread says why an index that exists, and may have a line for a key, was not read. It is errs.Permission only if
+// none is damaged.
+func (x *Index) Unread(key string) error {
+	why := x.whyUnread()
+	for other := range x.others.covering(key) {
+		if why == nil || errors.Is(why, errs.Permission) {
+			why = cmp.Or(other.whyUnread(), why)
+		}
+	}
+	return why
+}
+
+func (x *Index) whyUnread() error {
+	if x.denied.Load() {
+		return errs.Permission
+	}
+	x.mu.RLock()
+	defer x.mu.RUnlock()
+	return errs.Wrap(x.unusable, "read the attribute index", x.name)
 }
 
 func (x *Index) isChanged() bool {

@@ -20,6 +20,22 @@ import (
 // Import gives an object the line that its metadata tells, as write-back, s3fs and geesefs store it. It
 // returns that line; nil if the object has no attributes.
 func (x *Index) Import(ctx context.Context, info ufs.Info) (*manifest.Line, error) {
+	l, err := x.FromMetadata(ctx, info)
+	if err != nil {
+		return nil, err
+	}
+	if old := x.Get(info.Path); old != nil { // so that the line which its writer saves replaces it
+		if l.ChangedNs = old.ChangedNs; l.Link == old.Link {
+			l.Origin = old.Origin
+		}
+	}
+	l.Tag = info.Tag
+	x.Set(l)
+	return x.Get(info.Path), nil
+}
+
+// FromMetadata returns the line that Import would enter. It has no type if the object has no attributes.
+func (x *Index) FromMetadata(ctx context.Context, info ufs.Info) (*manifest.Line, error) {
 	store, release, err := x.open(ctx)
 	if err != nil {
 		return nil, err
@@ -40,15 +56,7 @@ func (x *Index) Import(ctx context.Context, info ufs.Info) (*manifest.Line, erro
 			return nil, err
 		}
 	}
-	l := manifest.NewLine(info.Path, kind, string(target), c)
-	if old := x.Get(info.Path); old != nil { // so that the line which its writer saves replaces it
-		if l.ChangedNs = old.ChangedNs; l.Link == old.Link {
-			l.Origin = old.Origin
-		}
-	}
-	l.Tag = info.Tag
-	x.Set(l)
-	return x.Get(info.Path), nil
+	return manifest.NewLine(info.Path, kind, string(target), c), nil
 }
 
 // NoteLink gives an object that is marked as a link its line, unless it has one. That need not be saved, since the object

@@ -12,7 +12,6 @@ import (
 	"millrace/cachemaster/fsm"
 	"millrace/cachemaster/internal/manifest"
 	"millrace/internal/attr"
-	"millrace/internal/errs"
 	"millrace/ufs"
 )
 
@@ -124,7 +123,8 @@ func (s *others) put(p Place, o *other) {
 func (x *Index) HasIndexIn(dir string) bool { return x != nil && x.others.at(Place{Dir: dir}) != nil }
 
 // Search reads the index at a place, if there is one and it has changed. It returns the first paths of this binding
-// whose lines are new. The zero place is the binding's own. bucket opens the whole bucket.
+// whose lines are new. The zero place is the binding's own. bucket opens the whole bucket. One that cannot be
+// read is found, with an error.
 func (x *Index) Search(ctx context.Context, p Place, bucket Opener) (found bool, changed []string, err error) {
 	if p == (Place{}) {
 		changed, err = x.Refresh(ctx)
@@ -138,7 +138,7 @@ func (x *Index) Search(ctx context.Context, p Place, bucket Opener) (found bool,
 			o.open = bucket
 		}
 	}
-	if changed, err = o.Refresh(ctx); err != nil {
+	if changed, err = o.Refresh(ctx); err != nil && (!IsLasting(err) || o.whyUnread() == nil) {
 		return false, nil, err
 	}
 	found, bytes := o.size()
@@ -146,16 +146,19 @@ func (x *Index) Search(ctx context.Context, p Place, bucket Opener) (found bool,
 		x.others.put(p, nil)
 		return false, nil, nil
 	}
-	found = p.Outer == "" || bytes > 0 // one without lines for this binding is kept, so that it is not read again
 	for _, known := range x.others.all() {
 		if _, more := known.size(); known != o {
 			bytes += more
 		}
 	}
 	if bytes > maxBytes {
-		return false, nil, errs.Wrap(errTooLarge, "read the attribute index", o.name)
+		o.mu.Lock()
+		o.lines, o.unusable = table{}, errTooLarge
+		o.mu.Unlock()
 	}
-	x.others.put(p, o)
+	x.others.put(p, o) // also one without lines for this binding, so that it is not read again
+	_, bytes = o.size()
+	found = p.Outer == "" || bytes > 0 || o.whyUnread() != nil
 	for i, path := range changed {
 		if p.Outer == "" {
 			changed[i] = strings.TrimSuffix(ufs.Join(p.Dir, path), "/")
@@ -163,12 +166,12 @@ func (x *Index) Search(ctx context.Context, p Place, bucket Opener) (found bool,
 			changed[i] = path[min(len(p.Outer), len(path)):]
 		}
 	}
-	return found, changed, nil
+	return found, changed, err
 }
 
 // size reports whether the object exists, and how much memory the lines take.
 func (x *Index) size() (exists bool, bytes int) {
 	x.mu.RLock()
 	defer x.mu.RUnlock()
-	return x.stored.Type != 0, x.lines.bytes
+	return x.stored.Type != 0 || x.denied.Load(), x.lines.bytes
 }

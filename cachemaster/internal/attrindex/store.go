@@ -104,16 +104,38 @@ func (x *Index) read(ctx context.Context, store ufs.Store) (replaced bool, _ err
 // fetch returns the object, and its lines unless they were read before.
 func (x *Index) fetch(ctx context.Context, store ufs.Store) (ufs.Info, *table, error) {
 	info, err := find(ctx, store, x.name)
-	if errors.Is(err, errs.Permission) && x.stored.Type == 0 { // some credentials may not ask for what is missing
-		err = nil
+	if errors.Is(err, errs.Permission) { // some credentials may not ask for what is missing
+		listed, failed := isListed(ctx, store, x.name)
+		if failed != nil && !IsLasting(failed) {
+			return info, nil, failed
+		}
+		if x.denied.Store(listed); x.stored.Type == 0 {
+			err = nil
+		}
+	} else if err == nil && (info.Size == 0 || info.Tag == x.stored.Tag) {
+		x.denied.Store(false)
 	}
-	if err != nil || info.Tag == x.stored.Tag && !x.checked.IsZero() {
+	if err != nil || info.Tag == x.stored.Tag && !x.checked.IsZero() && !errors.Is(x.unusable, errs.Archived) {
 		return info, nil, err
 	} else if info.Size == 0 {
 		return info, &table{}, nil
 	}
 	lines, err := readLines(ctx, store, info, x.only)
+	if err == nil || IsLasting(err) {
+		x.denied.Store(errors.Is(err, errs.Permission))
+	}
 	return info, lines, err
+}
+
+func isListed(ctx context.Context, store ufs.Store, p string) (bool, error) {
+	dir, name := ufs.Split(p)
+	for info, err := range store.List(ctx, dir, ufs.ListOptions{Prefix: name, Ordered: true, Want: 1}) {
+		if errors.Is(err, errs.NotFound) || errors.Is(err, errs.NotDir) {
+			break
+		}
+		return info.Path == p, err
+	}
+	return false, nil
 }
 
 // IsLasting reports whether an error of an index needs an operator.
@@ -160,6 +182,7 @@ func (x *Index) Save(ctx context.Context) error {
 	for _, o := range x.others.all() {
 		err = cmp.Or(err, o.save(ctx))
 	}
+	x.refused.Store(IsLasting(err))
 	return err
 }
 

@@ -9,6 +9,7 @@ import (
 	"millrace/cachemaster/fsm"
 	"millrace/cachemaster/internal/attrindex"
 	"millrace/cachemaster/namespace"
+	"millrace/cachemaster/tree"
 	"millrace/internal/errs"
 	"millrace/internal/rpcerr"
 	"millrace/internal/ufskind"
@@ -46,9 +47,25 @@ func (s *Service) leaveWriteMode(ctx context.Context, store ufs.Store, old fsm.M
 	}
 	err := s.Flush(ctx, old)
 	if err == nil && old.Back != nil {
+		err = s.Store.TreesAtOnce(func(t *tree.Tx) error { return checkKept(t, old, next) })
+	}
+	if err == nil && old.Back != nil {
 		next.Indexed, err = s.findIndex(ctx, store, next)
 	}
 	return errs.Wrap(err, opSetUFS, string(old.Path))
+}
+
+// checkKept refuses to drop a tree in which a name would become another kind of file.
+func checkKept(t *tree.Tx, m fsm.Mount, next *fsm.AddUFS) error {
+	for k := range t.Keys(m.ID, "", "") {
+		if n := t.InodeOf(k); n.Exists() {
+			if err := namespace.CheckStorable(m.URI, n.Type(), n.GetLinks() > 1 && ufs.Writable(next.Options)); err != nil {
+				return errs.Errorf(errs.Unsupported, "%s: %s", namespace.Absolute(string(m.Path), k.Path()), err.Error()).
+					WithHint("remove or replace such names; to have all become plain files, unbind the under-store and bind it again")
+			}
+		}
+	}
+	return nil
 }
 
 // findIndex reports whether a bucket has an attribute index that the cluster is to use from now on.

@@ -141,6 +141,12 @@ func (s *survey) check(ctx context.Context, op *api.TreeOp) error {
 	if len(names) == 0 || op.GetSetAttr() != nil {
 		return nil
 	}
+	if s.mount.Options[ufs.OptionWrite] != ufs.WriteBack { // its tree is about to go
+		kind := cmp.Or(op.GetMake().GetType(), syscall.S_IFREG)
+		if err := namespace.CheckStorable(s.mount.URI, kind, op.GetLink() != nil); err != nil {
+			return err
+		}
+	}
 	last := string(names[len(names)-1].GetPath())
 	switch rename := op.GetRename(); {
 	case op.GetUnlink().GetDir():

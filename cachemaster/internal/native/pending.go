@@ -97,6 +97,7 @@ func (s *Server) Flush(ctx context.Context, r *api.FlushRequest) (*api.FlushRepl
 	}
 	now, err := s.counter()
 	reply := &api.FlushReply{Mark: min(cmp.Or(r.GetMark(), now), now), Done: true}
+	var flushed []namespace.Place
 	for _, asked := range places {
 		for _, at := range s.throughLinks(asked) {
 			if reply.GetDone() && err == nil {
@@ -104,6 +105,7 @@ func (s *Server) Flush(ctx context.Context, r *api.FlushRequest) (*api.FlushRepl
 				reply.Done, failed, err = s.Uploader.Flush(ctx, at.Mount, at.Path, reply.GetMark())
 				reply.MoreFailed = reply.GetMoreFailed() || len(failed) > writeback.MaxFailed // also the caller's may be among the others
 				reply.Failed = append(reply.Failed, s.readable(ctx, at.Mount, failed)...)
+				flushed = append(flushed, at)
 			}
 		}
 		b := s.Uploader.Backlog(asked.Mount)
@@ -112,11 +114,29 @@ func (s *Server) Flush(ctx context.Context, r *api.FlushRequest) (*api.FlushRepl
 	}
 	if !reply.GetDone() {
 		reply.IdleMs = s.uploadsIdle()
+	} else if err == nil {
+		err = s.checkIndexed(ctx, flushed, reply)
 	}
 	if len(reply.GetFailed()) > writeback.MaxFailed {
 		reply.Failed, reply.MoreFailed = reply.GetFailed()[:writeback.MaxFailed], true
 	}
 	return reply, err
+}
+
+// checkIndexed fails a flush without other failures if a bucket refuses the links and modes of its places.
+func (s *Service) checkIndexed(ctx context.Context, places []namespace.Place, reply *api.FlushReply) error {
+	for _, at := range places {
+		x := s.Namespace.Index(at.Mount)
+		if x == nil || len(reply.GetFailed()) > 0 || !x.Refused(at.Path) {
+			continue
+		}
+		if err := x.Save(ctx); err != nil {
+			why := aboutOthers(ctx, at.Mount, err.Error())
+			return &rpcerr.Outside{Err: errs.Errorf(errs.KindOf(err), "the files are stored, but not their links, modes and times: %s", why).
+				WithHint("remove the cause, and flush again; the option index=off gives them up")}
+		}
+	}
+	return nil
 }
 
 // uploadsIdle returns for how many milliseconds no upload of a live worker has made progress.
@@ -137,18 +157,29 @@ func (s *Service) checkFlushed(ctx context.Context, p string) error {
 	if !writesBack || at.Mount.Back == nil && ufs.Writable(at.Mount.Options) {
 		return nil
 	}
+	if s.removed.Contains(p) || at.Mount.Back != nil && (at.Path == "" || s.Uploader.HasPending(at.Mount, at.Path)) {
+		return nil // what is pending may be a removal under an earlier leader
+	}
+	if at.Mount.Back == nil { // where a flush waits for no under-store
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, time.Second)
+		defer cancel()
+	}
+	missing := func(p string) (bool, error) {
+		_, err := s.Namespace.Stat(ctx, p, false)
+		return errors.Is(err, errs.NotFound) || errors.Is(err, errs.NotDir), err
+	}
+	if is, err := missing(p); at.Mount.Back != nil && namespace.Passing(err) {
+		return err
+	} else if !is || s.Modes.For(ctx).Reach(ctx, p) != nil {
+		return nil
+	}
 	for up := range changes.Upward(p) {
-		if s.removed.Contains(up) {
+		if !s.removed.Contains(up) {
+			continue
+		} else if is, _ := missing(up); is { // and not made again
 			return nil
 		}
-	}
-	soon, cancel := context.WithTimeout(ctx, time.Second) // what is pending is in the tree, which answers at once
-	defer cancel()
-	if _, err := s.Namespace.Stat(soon, p, false); !errors.Is(err, errs.NotFound) || s.Modes.For(ctx).Reach(soon, p) != nil {
-		return nil
-	}
-	if at.Mount.Back != nil && s.Uploader.HasPending(at.Mount, at.Path) { // as a removal under an earlier leader
-		return nil
 	}
 	return errs.Errorf(errs.NotFound, "it does not exist, and no removal of it is pending").WithHint("check the path; to flush everything, name none")
 }
