@@ -21,7 +21,8 @@ const checkAtOnce = 16 << 20
 const heldShare = 2
 
 // HandOut opens the backing file read-only for another process. The file's content is the
-// length bytes at base, and each page has been verified once in this run. The handle must cover
+// length bytes at base. Each page has been verified once in this run, and is on the disk: one that
+// the kernel fails to write back would later read as zeros. The handle must cover
 // the whole file. The caller owns the descriptor. It stays valid, with the same bytes, whatever
 // happens to the cached file: the store changes no file that the kernel says is open elsewhere.
 //
@@ -45,6 +46,11 @@ func (h *Handle) HandOut() (fd *os.File, base, length int64, err error) {
 	f, err := h.openAnew(d)
 	if fd, err = h.handedOut(d, f, err); err != nil {
 		return nil, 0, 0, err
+	}
+	if d.unsynced.Load() > 0 { // perhaps of this file
+		if err := vfs.WriteBack(fd); err != nil {
+			return nil, 0, 0, errs.E(errs.NotCached, op, p.path(), errors.Join(err, fd.Close()))
+		}
 	}
 	return fd, 0, g.Length, nil
 }

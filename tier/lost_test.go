@@ -135,8 +135,8 @@ func ways() map[string]func(t *testing.T, s *Store, f File) []byte {
 	}
 }
 
-// reader reads a file in one way, and by a descriptor that was handed out before
-// the disk lost anything.
+// reader reads a file in one way, and by a descriptor for reading in place that was handed out
+// before the disk lost anything.
 type reader struct {
 	t    *testing.T
 	s    *Store
@@ -153,7 +153,7 @@ func newReader(t *testing.T, s *Store, f File, read func(t *testing.T, s *Store,
 	h := acquire(t, s, f, f.Geometry().Whole())
 	defer h.Release()
 	var err error
-	if r.open, _, _, err = h.HandOut(); err != nil {
+	if r.open, _, _, _, err = h.HandOutFilling(); err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = r.open.Close() })
@@ -287,6 +287,23 @@ func TestLostWritesForgotten(t *testing.T) {
 				t.Error("they are not on the disk")
 			}
 		})
+	}
+}
+
+// Nobody verifies what is read by a descriptor, so its pages must outlast the kernel's memory.
+func TestHandOutWaitsForTheDisk(t *testing.T) {
+	t.Parallel()
+	m := thinDisk(t)
+	s := openStore(t, filepath.Join(m.Dir, "cache"), 32*mib)
+	f := testFile("f", "1", mib)
+	loseWrites(t, m, s, f)
+	fill(t, s, f)
+	h := acquire(t, s, f, f.Geometry().Whole())
+	defer h.Release()
+	for range 2 { // the kernel reports a loss once
+		if fd, _, _, err := h.HandOut(); !errors.Is(err, errs.NotCached) {
+			t.Fatalf("a file that the disk does not take is handed out: %v", errors.Join(err, fd.Close()))
+		}
 	}
 }
 

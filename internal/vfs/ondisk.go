@@ -100,6 +100,13 @@ func LostWrite(f File) error {
 	return nil
 }
 
+// WriteBack waits until the disk has taken what was written to f, so that the kernel can read it back. Unlike
+// Sync it waits for no journal and no flush, and so promises nothing for a power cut.
+func WriteBack(f *os.File) error {
+	const all = unix.SYNC_FILE_RANGE_WAIT_BEFORE | unix.SYNC_FILE_RANGE_WRITE | unix.SYNC_FILE_RANGE_WAIT_AFTER
+	return (&osFile{f}).control("write back", func(fd int) error { return unix.SyncFileRange(fd, 0, 0, all) })
+}
+
 // OpenOnDisk is os.OpenFile for a file whose last user may have failed to write it:
 // what the kernel has of it in memory is written, if it can be, and dropped, so that
 // the file is what is on the disk.
