@@ -128,6 +128,9 @@ func getsOwner(at place, a attr.Change) bool {
 // owned returns the attributes of something that the account makes.
 func (c *Checker) owned(at place, a attr.Change, isDir bool) attr.Change {
 	if !getsOwner(at, a) {
+		if isDir && !at.exists() {
+			c.g.makers.Add(at.path, c.account.UID)
+		}
 		return a
 	}
 	a.UID = new(c.account.UID)
@@ -164,9 +167,9 @@ func (c *Checker) setAttr(ctx context.Context, at place, a attr.Change) (attr.Ch
 }
 
 // claim is setAttr for an object without a mode. Who gives it one becomes its owner, and so is not locked
-// out. A directory with other users' files stays as open as it is.
+// out. Only its maker gets a directory that has files, since those may be other users'.
 func (c *Checker) claim(ctx context.Context, at place, a attr.Change) (attr.Change, error) {
-	if err := c.write(at); err != nil || !setsRights(a) || !getsOwner(at, a) {
+	if err := c.write(at); err != nil || !setsRights(a) {
 		return a, err
 	}
 	f, err := c.g.Namespace.Stat(ctx, at.path, false)
@@ -177,15 +180,20 @@ func (c *Checker) claim(ctx context.Context, at place, a attr.Change) (attr.Chan
 			break
 		}
 	}
-	switch {
+	switch maker, known := c.g.makers.Get(at.path); {
 	case err != nil || !shared:
-		return c.owned(at, a, isDir), err
-	case a.HasACL():
-		return a, c.refuse(at.file, "set an ACL on the ownerless directory")
-	case a.Mode != nil && !access.PermitsAll(&attr.Attr{Mode: *a.Mode}, mayList):
-		return a, c.refuse(at.file, "close to others the ownerless directory")
+	case c.isDefault(a):
+		return withoutRights(a), nil
+	case !known || maker != c.account.UID:
+		return a, errs.Errorf(errs.Permission, "%s may not set the mode, owner or ACL of %s, which has files and no owner",
+			c.account.Name(), at.path).WithHint("an administrator can give it one with chown")
 	}
-	return withoutRights(a), nil
+	return c.owned(at, a, isDir), err
+}
+
+// isDefault reports whether a change gives a directory the rights that the account's mounts show for one without a mode.
+func (c *Checker) isDefault(a attr.Change) bool {
+	return !a.HasACL() && !differs(a.Mode, 0o755) && !differs(a.UID, c.account.UID) && !differs(a.GID, c.account.GID())
 }
 
 func differs(want *uint32, has uint32) bool { return want != nil && *want != has }

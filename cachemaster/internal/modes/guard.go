@@ -46,6 +46,9 @@ type Deps struct {
 	Off bool
 }
 
+// maxMakers bounds Guard.makers.
+const maxMakers = 1 << 16
+
 // Guard is safe for concurrent use.
 type Guard struct {
 	Deps
@@ -53,12 +56,14 @@ type Guard struct {
 	secret []byte   // for the tickets of under-stores without a tree; it lasts as long as the process
 	uids   sync.Map // by the names in the option "user"
 	roots  *lru.Cache[uint64, knownRoot]
+	makers *lru.Cache[string, uint32] // the uids that have lately made directories without an owner
 }
 
 // New returns a guard.
 func New(d Deps) *Guard {
 	roots, _ := lru.New[uint64, knownRoot](maxDirs) // the size is positive
-	return &Guard{Deps: d, secret: []byte(rand.Text()), roots: roots}
+	makers, _ := lru.New[string, uint32](maxMakers)
+	return &Guard{Deps: d, secret: []byte(rand.Text()), roots: roots, makers: makers}
 }
 
 // Checker decides for one account during one call, and is not safe for concurrent use. A nil one allows
