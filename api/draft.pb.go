@@ -31,7 +31,9 @@ const (
 	DraftOp_DRAFT_OP_READ        DraftOp = 3 // length bytes at offset
 	DraftOp_DRAFT_OP_COMMIT      DraftOp = 4 // with number 0, the request's data is the whole file; for an inode, a last write at offset
 	DraftOp_DRAFT_OP_KEEP        DraftOp = 5 // the writer is still there
-	DraftOp_DRAFT_OP_DISCARD     DraftOp = 6 // with recover, the draft goes to the recovery directory; data is as in a commit
+	// With recover, the draft goes to the recovery directory; data is as in a commit. With a commit too, the
+	// file is complete, and the worker stores it from there.
+	DraftOp_DRAFT_OP_DISCARD DraftOp = 6
 	// The files of the recovery directory whose IDs sort after recovery_id, in up to length
 	// bytes. It needs no path.
 	DraftOp_DRAFT_OP_LIST DraftOp = 7

@@ -91,7 +91,7 @@ func (g *modeGuard) read(ctx context.Context, a *access.Account, t *block.Ticket
 // commit the attributes that the account may set.
 func (g *modeGuard) write(ctx context.Context, a *access.Account, in *api.DraftRequest) error {
 	op, p := in.GetOp(), string(in.GetPath())
-	if a == nil || op == api.DraftOp_DRAFT_OP_KEEP || op == api.DraftOp_DRAFT_OP_DISCARD || !g.covers(p) {
+	if a == nil || op == api.DraftOp_DRAFT_OP_KEEP || op == api.DraftOp_DRAFT_OP_DISCARD && in.GetCommit() == nil || !g.covers(p) {
 		return nil
 	}
 	use := draftUse{a.UID, in.GetId(), p, string(in.GetTag()), in.GetBaseLength() > 0}

@@ -55,6 +55,7 @@ type Writer struct {
 	edited     bool       // in a way that binds those to their offsets
 	shortened  bool       // since the last commit
 	nameless   bool
+	postponed  bool          // see Postpone
 	how        CommitOptions // of the commit that is under way
 	rewrite    rewrite
 	sequel     bool       // it has made all of the file, and has changed nothing that it had synced

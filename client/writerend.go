@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io/fs"
 
+	"millrace/api"
 	"millrace/internal/errs"
 )
 
@@ -33,6 +34,18 @@ func (w *Writer) Fail(why error) {
 	_ = w.end(why) // it is for later calls
 }
 
+// Postpone is Fail for a complete file whose commit has timed out. With WriteOptions.Recover, the worker stores it
+// after the outage, unless the path has changed by then. With appendsOnly it does so only for an append.
+func (w *Writer) Postpone(why error, appendsOnly bool) {
+	w.mu.Lock()
+	if w.err == nil && w.recovers() {
+		_, r := w.request(api.DraftOp_DRAFT_OP_DISCARD)
+		w.postponed = r.GetAppend() || !appendsOnly
+	}
+	w.mu.Unlock()
+	w.Fail(why)
+}
+
 // isOfMount reports whether the writer is one of Trees.OpenWriter.
 func (w *Writer) isOfMount() bool { return w.inode != 0 && !w.provisional }
 
@@ -58,15 +71,16 @@ func (w *Writer) end(why error) error {
 	w.unwatch()
 	w.cancel()
 	_ = w.receive() // the first error counts
-	if p := w.paused; p != nil {
+	p := w.paused
+	if p != nil {
 		<-p.done
 		if w.paused = nil; w.resend != nil { // the journal may own the chunk by now
 			_ = w.arrived(p.outcome)
 		}
-		if w.recovers() && !w.draft.Load().probe(w.life) && w.c.tasks.tryLong(w.salvageLater) {
-			w.unreserve()
-			return w.err
-		}
+	}
+	if (w.postponed || p != nil && w.recovers() && !w.draft.Load().probe(w.life)) && w.salvageLater() {
+		w.unreserve()
+		return w.err
 	}
 	w.free()
 	return w.err

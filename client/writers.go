@@ -43,6 +43,7 @@ type writers struct {
 	slots          *fairshare.Slots // one for each of open
 	buffers, large *writebuf.Pool
 	journals       writebuf.Budget
+	salvages       sync.Map // by path: a channel that is closed when the last writer that waits to be salvaged has ended
 
 	mu   sync.Mutex
 	open map[*Writer]bool // whether it has a slot: one that was handed over may not

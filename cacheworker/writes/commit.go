@@ -113,6 +113,9 @@ func (d *draft) commit(ctx context.Context, r request, data []byte) (o outcome) 
 	x, err := d.replace(ctx, r, data)
 	var notKept error
 	if err == nil {
+		if d.revived == nil {
+			d.s.recovery.stored(r.DraftRequest)
+		}
 		notKept = d.keepAttr(ctx, r, &x.info, x.over == ufs.Absent)
 	}
 	// Also after a failure: a request may have arrived, or have met a version that is news.

@@ -142,7 +142,10 @@ func (d *draft) goOn() error {
 func (d *draft) discard(reason error, data []byte) {
 	d.transfer.Cancel(reason)
 	d.end(func() outcome {
-		if d.file != nil && d.file.State().Number > 0 || len(data) > 0 {
+		if r := d.last.Load(); errors.Is(reason, errClosed) && (r.GetNumber() == 0 || d.has(r.GetNumber()) == nil) {
+			d.uncertain = r.GetCommit().GetRepeated()
+			_ = d.salvage(reason, data, true) // it is logged
+		} else if d.file != nil && d.file.State().Number > 0 || len(data) > 0 {
 			d.uncertain = d.adopted                 // the last run may have stored it
 			_ = d.salvage(d.givenUp(), data, false) // it is logged
 		}

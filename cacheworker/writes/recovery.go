@@ -32,17 +32,16 @@ type kept struct {
 	file *durable.Draft
 	note note
 	r    *api.DraftRequest // the last one of its writer
-	// These are guarded by recovery.mu.
-	taken      bool // a commit has the file
-	superseded bool // a later one for its path is to be stored in its place
+
+	taken bool // a commit has the file; guarded by recovery.mu
 }
 
 func newKept(file *durable.Draft, n note) *kept {
 	return &kept{id: file.State().ID, file: file, note: n, r: n.request()}
 }
 
-// expires is false while the worker tries to store the file. recovery.mu is held.
-func (k *kept) expires() bool { return k.note.Retry.IsZero() || k.superseded }
+// expires is false while the worker tries to store the file.
+func (k *kept) expires() bool { return k.note.Retry.IsZero() }
 
 // appends reports whether the writer has only appended to the file.
 func (k *kept) appends() bool {
@@ -103,12 +102,6 @@ func (v *recovery) all() []*kept {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	return slices.SortedFunc(maps.Values(v.files), func(a, b *kept) int { return cmp.Compare(a.id, b.id) })
-}
-
-func (v *recovery) expires(k *kept) bool {
-	v.mu.Lock()
-	defer v.mu.Unlock()
-	return k.expires()
 }
 
 // usage returns the number of files, and the space that they take.
@@ -175,7 +168,7 @@ func (v *recovery) close() {
 		if k.taken { // by a draft, which closes it
 			continue
 		}
-		if !v.expires(k) {
+		if !k.expires() {
 			v.log.Warn("a file is not stored yet; the next start of this worker tries again", "path", string(k.r.GetPath()), "id", k.id)
 		}
 		if err := k.file.Close(); err != nil {
@@ -231,7 +224,7 @@ func (s *Service) ListRecovery(in *api.DraftRequest, mayWrite func(path string) 
 			Id: k.id, Path: k.r.GetPath(), Size: k.extent().Length, Append: k.appends(), Dir: []byte(dir),
 			SinceMs: k.note.Since.UnixMilli(), Reason: []byte(k.note.Reason),
 		}
-		if s.recovery.expires(k) {
+		if k.expires() {
 			f.UntilMs = k.note.Since.Add(recoveryLife).UnixMilli()
 		}
 		reply.Recovery = append(reply.Recovery, f)

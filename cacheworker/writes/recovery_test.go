@@ -216,6 +216,58 @@ func TestRefusedFilesAreStoredLater(t *testing.T) {
 	})
 }
 
+// rewrite replaces the file a, as `>` does.
+func (r *rig) rewrite(id, data string) error {
+	r.t.Helper()
+	base, _, _ := r.Current(r.t.Context(), "a")
+	in := &api.DraftRequest{Op: api.DraftOp_DRAFT_OP_WRITE, Id: strings.Repeat(id, 16), Number: 1, Tag: []byte(base.Tag), Recover: true}
+	r.says(r.once("a", in, data), "")
+	in.Op = api.DraftOp_DRAFT_OP_COMMIT
+	return r.commitBy(in, false)
+}
+
+func TestSupersededFileIsNeverStored(t *testing.T) {
+	for _, failure := range []string{"permission", ""} { // of the close that supersedes it
+		withRig(t, func(_ *testing.T, r *rig) {
+			r.plant("old ")
+			r.fault = failUntil(time.Now().Add(time.Minute), errs.Permission)
+			r.retries.Store(true)
+			r.says(r.change("x", "line", true)(), "until the under-store takes it")
+			if time.Sleep(time.Second); failure == "" {
+				time.Sleep(time.Minute)
+			}
+			r.says(r.rewrite("y", "new"), failure)
+			time.Sleep(2 * refusalPause)
+			r.stop()
+			r.start(1 << 20)
+			time.Sleep(2 * refusalPause)
+			r.keeps("x")
+			time.Sleep(recoveryLife)
+			r.endsWith("new")
+		})
+	}
+}
+
+func TestClosedFileIsStoredWithoutItsWriter(t *testing.T) {
+	withRig(t, func(_ *testing.T, r *rig) {
+		leave := func(id string, c *api.DraftCommit, data string) {
+			r.says(r.once("a", &api.DraftRequest{
+				Op: api.DraftOp_DRAFT_OP_DISCARD, Id: strings.Repeat(id, 16), Append: true, Recover: true, Commit: c,
+			}, data), "")
+			time.Sleep(time.Minute)
+		}
+		r.retries.Store(true)
+		leave("v", &api.DraftCommit{Strict: true}, "first ")
+		leave("w", &api.DraftCommit{Strict: true}, "second")
+		leave("x", nil, "still open")
+		leave("y", &api.DraftCommit{Strict: true, Exclusive: true}, "a lock file")
+		leave("z", &api.DraftCommit{Strict: true, Repeated: true}, "perhaps stored before")
+		r.keeps("xyz")
+		time.Sleep(recoveryLife)
+		r.endsWith("first second")
+	})
+}
+
 // The first attempt is turned down, and the second one arrives when it has been given up.
 func TestAppendThatWasCutOffIsNotStoredTwice(t *testing.T) {
 	withRig(t, func(_ *testing.T, r *rig) {

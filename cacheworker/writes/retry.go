@@ -1,6 +1,7 @@
 package writes
 
 import (
+	"bytes"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -33,6 +34,8 @@ func (d *draft) isRetried(n note, committed bool) bool {
 // afterFailure returns the note of a draft whose commit has failed. It says when that is repeated, unless it would fail again.
 func (n note) afterFailure(failure error) note {
 	switch kind := errs.KindOf(failure); {
+	case errors.Is(failure, errClosed): // its mount may be about to bring a later version
+		n.Retry = time.Now().Add(retryPause)
 	case sender.Transient(failure) && n.Retry.IsZero():
 		n.Retry = time.Now()
 	case sender.Transient(failure):
@@ -67,24 +70,63 @@ func (s *Service) retryKept(ctx context.Context) {
 	}
 }
 
-// toRetry returns the files that are to be stored, the oldest first. It leaves out those that a later one would replace.
-func (v *recovery) toRetry() []*kept {
-	all := v.all()
+// waiting returns the files that the worker tries to store, the newest first.
+func (v *recovery) waiting() (all []*kept) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	all = slices.DeleteFunc(all, func(k *kept) bool { return k.expires() || k.taken })
-	slices.SortStableFunc(all, func(a, b *kept) int { return b.note.Since.Compare(a.note.Since) })
-	replaced := make(map[string]bool)
-	all = slices.DeleteFunc(all, func(k *kept) bool {
-		path := string(k.r.GetPath())
-		if replaced[path] {
-			k.superseded = true
+	for _, k := range v.files {
+		if !k.expires() && !k.taken {
+			all = append(all, k)
 		}
-		replaced[path] = replaced[path] || !k.r.GetAppend() && k.r.GetBaseLength() == 0
-		return k.superseded
-	})
+	}
+	slices.SortFunc(all, func(a, b *kept) int { return b.note.Since.Compare(a.note.Since) })
+	return all
+}
+
+// toRetry returns the files that are to be stored, the oldest first. It gives up those that a later one would replace.
+func (v *recovery) toRetry() (all []*kept) {
+	replaced := make(map[string]bool)
+	for _, k := range v.waiting() {
+		if path := string(k.r.GetPath()); replaced[path] {
+			v.supersede(k)
+		} else {
+			all, replaced[path] = append(all, k), replacesAll(k.r)
+		}
+	}
 	slices.Reverse(all)
 	return all
+}
+
+// replacesAll reports whether the file of a commit is to replace whatever its path has.
+func replacesAll(r *api.DraftRequest) bool {
+	return r.GetBaseLength() == 0 && !r.GetCommit().GetStrict()
+}
+
+// stored gives up the files that a commit has made obsolete. Their conditions would not stop an append, nor a file whose
+// base has the same bytes as the new version.
+func (v *recovery) stored(r *api.DraftRequest) {
+	if !replacesAll(r) {
+		return
+	}
+	for _, k := range v.waiting() {
+		if bytes.Equal(k.r.GetPath(), r.GetPath()) {
+			v.supersede(k)
+		}
+	}
+}
+
+// supersede ends the attempts to store a file, also those of later runs. Its day begins.
+func (v *recovery) supersede(k *kept) {
+	k, err := v.find(&api.DraftRequest{RecoveryId: k.id, Path: k.r.GetPath()}, true)
+	if err != nil {
+		return // a user stores or discards it
+	}
+	n := k.note
+	n.Retry, n.Since, n.Reason = time.Time{}, time.Now(), "a later version has replaced it"
+	if err := k.file.Keep(n.bytes()); err != nil {
+		v.log.Error("the next start of this worker may store an outdated file", "command", "millrace recovery discard "+k.id, "err", err)
+	}
+	v.add(newKept(k.file, n))
 }
 
 // answers reports whether the under-store of a file is reachable. A commit would keep the file from its user meanwhile.

@@ -107,6 +107,9 @@ func (d *draft) revive(r request) (request, error) {
 	d.mu.Unlock()
 	in := k.note.request()
 	whole := k.file.Written(block.Extent{Length: state.Size}) || in.GetBaseLength() == 0
+	if c := in.GetCommit(); c != nil {
+		in.Attr = c.GetAttr() // which the leader has authorized
+	}
 	in.Op, in.Id, in.Number = api.DraftOp_DRAFT_OP_COMMIT, k.id, state.Number
 	in.Commit = &api.DraftCommit{
 		Strict: !forced || !whole || k.appends(), Repeated: (k.note.Uncertain || r.GetCommit().GetRepeated()) && !forced,

@@ -46,6 +46,7 @@ var (
 	errPending    = errors.New("not done yet")
 	errDiscarded  = errs.E(errs.Unavailable, "", "", errors.New("the draft was discarded"))
 	errGivenUp    = errs.E(errs.Unavailable, "", "", errors.New("its writer has ended, or has failed to write, before the file was closed"))
+	errClosed     = errs.E(errs.Unavailable, "", "", errors.New("it was closed while its worker or the masters were unreachable"))
 	errWriterGone = errs.E(errs.Unavailable, "", "", errors.New("its writer was not heard of any more before the file was closed"))
 
 	errNoSpareSpace = errs.E(errs.NoSpace, "", "", errors.New("half of the space for drafts is taken"))
@@ -339,7 +340,11 @@ func (s *Service) discard(ctx context.Context, r request, data []byte) error {
 			r.to = last.to
 		}
 		d.last.Store(&r) // it has the latest attributes
-		d.discard(errGivenUp, slices.Clone(data))
+		if r.GetCommit() != nil && r.to.Mount != nil {
+			d.discard(errClosed, slices.Clone(data))
+		} else {
+			d.discard(errGivenUp, slices.Clone(data))
+		}
 	}
 	d.transfer.Cancel(errGivenUp)
 	select {

@@ -41,6 +41,7 @@ type rig struct {
 
 	t        *testing.T
 	s        *Service
+	stop     func() // returns when s has ended
 	disk     *vfs.FaultyFS
 	dir      string
 	user     string // of the requests
@@ -71,17 +72,23 @@ func withCapacity(t *testing.T, capacity int64, test func(*testing.T, *rig)) {
 		defer r.store.Close()
 		r.Writer, _ = ufs.As[ufs.Writer](r.store)
 		r.disk = vfs.Faulty(vfs.NewMem(1<<30, 1000))
-		disk := durable.Config{FS: r.disk, Dir: "/drafts", Capacity: capacity}
-		if r.s, err = New(disk, time.Minute, r, slog.New(slog.DiscardHandler), prometheus.NewRegistry()); err != nil {
-			t.Fatal(err)
-		}
-		ctx, stop := context.WithCancel(t.Context())
-		var g sync.WaitGroup
-		defer g.Wait()
-		defer stop()
-		g.Go(func() { r.s.Run(ctx) })
+		r.start(capacity)
+		defer func() { r.stop() }()
 		test(t, r)
 	})
+}
+
+// start begins a run of the service on the rig's disk.
+func (r *rig) start(capacity int64) {
+	r.t.Helper()
+	var err error
+	disk := durable.Config{FS: r.disk, Dir: "/drafts", Capacity: capacity}
+	r.s, err = New(disk, time.Minute, r, slog.New(slog.DiscardHandler), prometheus.NewRegistry())
+	r.says(err, "")
+	ctx, cancel := context.WithCancel(r.t.Context())
+	var g sync.WaitGroup
+	g.Go(func() { r.s.Run(ctx) })
+	r.stop = func() { cancel(); g.Wait() }
 }
 
 func (r *rig) Store(context.Context, uint64) (ufs.Store, func(), error) {

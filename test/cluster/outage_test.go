@@ -198,8 +198,8 @@ func TestAFileThatIsClosedInAnOutageIsCommittedLater(t *testing.T) {
 	}
 }
 
-// Under write-through a failed close leaves the old object, so all of the new one has to be in the recovery directory.
-func TestAFileThatIsClosedWithoutItsWorkerIsKeptWhole(t *testing.T) {
+// Under write-through a failed close leaves the old object. Shells ignore that, so the worker has to store the new one.
+func TestAFileThatIsClosedWithoutItsWorkerIsStoredLater(t *testing.T) {
 	testmode.Long(t)
 	if ranApart(t) {
 		return
@@ -207,23 +207,27 @@ func TestAFileThatIsClosedWithoutItsWorkerIsKeptWhole(t *testing.T) {
 	o, rest := startOutages(t, "through", false), content("large", 5<<20+7)
 	log, state, large := o.written(t, "log", os.O_APPEND), o.written(t, "state", os.O_TRUNC), o.written(t, "large", os.O_TRUNC)
 	must.OK(t, second(large.Write(rest)))
+	empty, locked := o.written(t, "empty", os.O_TRUNC), o.written(t, "locked", os.O_TRUNC)
+	must.OK(t, errors.Join(empty.Truncate(0), unix.Flock(int(locked.Fd()), unix.LOCK_EX)))
 	o.Workers()[0].Kill()
-	wantTimeouts(t, log.Close, state.Close, large.Close)
-	eventually(t, "they are released", func() bool {
-		n, err := o.mount.Metric(t.Context(), "millrace_fuse_writing_files")
-		return err == nil && n == 0
-	})
+	closeAll := func(closes ...func() error) {
+		wantTimeouts(t, closes...)
+		eventually(t, "they are released", func() bool {
+			n, err := o.mount.Metric(t.Context(), "millrace_fuse_writing_files")
+			return err == nil && n == 0
+		})
+	}
+	closeAll(log.Close, state.Close, large.Close, empty.Close, locked.Close)
+	log, state = openFile(t, o.dir+"log", os.O_WRONLY|os.O_APPEND), openFile(t, o.dir+"state", os.O_WRONLY|os.O_TRUNC)
+	must.OK(t, errors.Join(second(log.WriteString("again")), second(state.WriteString("again"))))
+	closeAll(log.Close, state.Close)
 	wantRefusal(t, remount(t, o.mount, o.mount.Program.Binary), "keep it for recovery")
 	must.OK(t, o.Workers()[0].Start())
-	eventually(t, "all are kept", func() bool {
-		listed, _ := o.Run(t.Context(), "recovery", "ls")
-		return strings.Contains(listed, "/log") && strings.Contains(listed, "/state") && strings.Contains(listed, "/large")
-	})
-	wantFile(t, o.other+"state", []byte("old,"))
-	o.run(t, "recovery", "store", "--all")
-	wantFile(t, o.other+"log", []byte("old,before,"))
-	wantFile(t, o.other+"state", []byte("before,"))
-	wantFile(t, o.other+"large", append([]byte("before,"), rest...))
+	for name, want := range map[string]string{"log": "old,before,again", "state": "again", "large": "before," + string(rest), "empty": ""} {
+		o.awaitFile(t, name, want)
+	}
+	wantFile(t, o.other+"locked", []byte("old,")) // its lock may be another's by now
+	must.OK(t, hasAll(o.run(t, "recovery", "ls"), "/locked"))
 	eventually(t, "it is remounted", func() bool { return remount(t, o.mount, o.mount.Program.Binary) == nil })
 }
 

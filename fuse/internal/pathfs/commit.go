@@ -35,7 +35,11 @@ func (w *Through) commit(d *draft) gofuse.Status {
 	if d.holds.Load() > 0 && (outage.Is(err) || d.isIncomplete()) && d.writer.Err() == nil {
 		return w.Faults.ChangeStatus("commit", d.node.path(), err)
 	}
-	d.writer.Fail(err)
+	if outage.Is(err) && !d.isIncomplete() {
+		d.writer.Postpone(err, w.isLocked(d.node)) // by then another program may hold the lock
+	} else {
+		d.writer.Fail(err)
+	}
 	d.failed.Store(true)
 	w.unname(d)
 	return w.refused("commit", d.node.path(), err)
