@@ -85,6 +85,7 @@ type LockReply struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Expired       bool                   `protobuf:"varint,1,opt,name=expired,proto3" json:"expired,omitempty"`  // as in TreeResult
 	Conflict      *LockRange             `protobuf:"bytes,2,opt,name=conflict,proto3" json:"conflict,omitempty"` // of another holder; none: the lock is free, or was set
+	Removed       bool                   `protobuf:"varint,3,opt,name=removed,proto3" json:"removed,omitempty"`  // of a test without ranges: the leader knows that the last file at the path was removed, not renamed
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -131,6 +132,13 @@ func (x *LockReply) GetConflict() *LockRange {
 		return x.Conflict
 	}
 	return nil
+}
+
+func (x *LockReply) GetRemoved() bool {
+	if x != nil {
+		return x.Removed
+	}
+	return false
 }
 
 type ListLocksRequest struct {
@@ -314,10 +322,11 @@ const file_lock_proto_rawDesc = "" +
 	"\x0fTestLockRequest\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12)\n" +
 	"\x04lock\x18\x02 \x01(\v2\x15.millrace.v2.TreeLockR\x04lock\x12\x12\n" +
-	"\x04wait\x18\x03 \x01(\bR\x04wait\"Y\n" +
+	"\x04wait\x18\x03 \x01(\bR\x04wait\"s\n" +
 	"\tLockReply\x12\x18\n" +
 	"\aexpired\x18\x01 \x01(\bR\aexpired\x122\n" +
-	"\bconflict\x18\x02 \x01(\v2\x16.millrace.v2.LockRangeR\bconflict\"<\n" +
+	"\bconflict\x18\x02 \x01(\v2\x16.millrace.v2.LockRangeR\bconflict\x12\x18\n" +
+	"\aremoved\x18\x03 \x01(\bR\aremoved\"<\n" +
 	"\x10ListLocksRequest\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\fR\x04path\x12\x14\n" +
 	"\x05after\x18\x02 \x01(\fR\x05after\"U\n" +

@@ -188,7 +188,7 @@ func (m *instance) wireServices() {
 	m.mounts = mounts.New(mounts.Config{
 		BlockSize: cfg.BlockSize, FreshnessTTL: cfg.FreshnessTTL.Std(), UFSTimeout: cfg.UFSTimeout.Std(), ProbeTimeout: cfg.ProbeTimeout,
 	}, mounts.Deps{
-		Raft: m.raft, Store: m.store, Stores: m.stores, Watch: m.watch,
+		Raft: lockGuard{m.raft, m.native}, Store: m.store, Stores: m.stores, Watch: m.watch,
 		Members: m.members, Workers: m.workers, Invalidate: m.rebound, Flush: m.native.FlushAll, FreeByDomain: m.native.FreeByDomain,
 		MountsChanged: m.mountsChanged, Clock: m.clock, Log: m.log,
 	})
@@ -196,6 +196,21 @@ func (m *instance) wireServices() {
 		Raft: m.raft, Answered: m.store.Answered, Namespace: m.ns, Members: m.members, Workers: m.workers,
 		Posted: m.posted, Log: m.log,
 	}
+}
+
+// lockGuard keeps an under-store from changing the kind of its locks while it has some.
+type lockGuard struct {
+	mounts.Raft
+
+	locks *native.Service
+}
+
+func (g lockGuard) Apply(ctx context.Context, c fsm.Command) (result fsm.Result, err error) {
+	err = g.locks.WithoutPathLocks(ctx, c.SetUFS, func() (err error) {
+		result, err = g.Raft.Apply(ctx, c)
+		return err
+	})
+	return result, err
 }
 
 // rebound returns when the mounts know of a change of the mount table at p.

@@ -138,3 +138,14 @@ func (k *Locker) Test(ctx context.Context, l Lock, wait bool) (conflict *LockRan
 	}
 	return conflict, err
 }
+
+// WasRemoved reports whether the leader knows that the last file at a path was removed. If not, one that is
+// missing may have been renamed, and others may lock it by its new path.
+func (k *Locker) WasRemoved(ctx context.Context, path string) (removed bool, err error) {
+	err = k.session.Renew(ctx, func(ctx context.Context, cc *grpc.ClientConn, id uint64) (bool, error) {
+		reply, err := api.NewLockServiceClient(cc).TestLock(ctx, &api.TestLockRequest{Session: id, Lock: k.message(Lock{Path: path})})
+		removed = reply.GetRemoved()
+		return reply.GetExpired(), err
+	})
+	return removed, err
+}

@@ -15,6 +15,8 @@ type Trees interface {
 	// afterwards; the zero value after a removal.
 	Edit(ctx context.Context, at namespace.Place, r Request) (ufs.Info, error)
 	Xattrs(ctx context.Context, at namespace.Place) (map[string][]byte, error)
+	// Unnaming is told before paths of other under-stores are renamed or removed, for the sake of their locks.
+	Unnaming(renamed bool, paths ...string)
 }
 
 // UseTrees is called before the editor is used for native under-stores.

@@ -64,6 +64,7 @@ func (e ufsProvider) change(ctx context.Context, at namespace.Place, r Request, 
 		if err := announce(f); !silence.Stop() || err != nil {
 			return errs.Errorf(errs.Unavailable, "the client did not confirm the change")
 		}
+		e.unnaming(r.Op, r.Path)
 		return nil
 	})
 	if o.err == nil && c.acted && (r.Op == Rename || r.Op == Remove) {
@@ -80,6 +81,12 @@ func (e ufsProvider) change(ctx context.Context, at namespace.Place, r Request, 
 		f.Valid = 0 // it may be old
 	}
 	return &f, nil
+}
+
+func (e ufsProvider) unnaming(op Op, paths ...string) {
+	if e.trees != nil && (op == Rename || op == Remove) {
+		e.trees.Unnaming(op == Rename, paths...)
+	}
 }
 
 // indexed returns what is at p if the attribute index has a line for it, and else the zero value.
@@ -110,6 +117,7 @@ func (e ufsProvider) removeFiles(ctx context.Context, at namespace.Place, paths 
 	}
 	defer unlock()
 	defer e.changed(paths, nil)
+	e.unnaming(Remove, paths...)
 	removed, err := remover.RemoveFiles(ctx, at.Path, objects)
 	var gone []string
 	for i := range removed {

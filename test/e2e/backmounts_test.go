@@ -178,7 +178,7 @@ func boundObjectIsWritten(a, b *site) {
 }
 
 func objectsAreLockedByInode(a, b *site) {
-	a.seed("old", "first", "written", "ranges")
+	a.seed("old", "first", "written", "ranges", "moved")
 	holder, early := a.locked("first"), b.open("first", os.O_RDONLY, "")
 	a.fails(tryLock(early, unix.LOCK_SH), unix.EWOULDBLOCK)
 	a.fails(tryLock(a.open("first", os.O_RDWR, ""), unix.LOCK_SH), unix.EWOULDBLOCK)
@@ -196,6 +196,11 @@ func objectsAreLockedByInode(a, b *site) {
 	a.ok(tryLock(writer, unix.LOCK_UN))
 	a.ok(lockRange(early, unix.F_RDLCK, 0, 0))
 	b.reads(early, "new")
+
+	early = b.open("moved", os.O_RDONLY, "")
+	a.ok(os.Rename(a.path("moved"), a.path("there")))
+	a.locked("there")
+	a.fails(tryLock(early, unix.LOCK_EX), unix.ESTALE)
 
 	a.ok(lockRange(b.open("ranges", os.O_RDONLY, ""), unix.F_RDLCK, 0, 0))
 	a.fails(lockRange(a.open("ranges", os.O_RDWR, ""), unix.F_WRLCK, 0, 0), unix.EAGAIN)
@@ -396,12 +401,23 @@ func TestUntouchedReadsUnderWriteBack(t *testing.T) {
 func TestWriteModeChangesUnderMounts(t *testing.T) {
 	testmode.Long(t)
 	t.Parallel()
-	a, b := newBackMounts(t, "through", "d/read", "d/log")
+	a, b := newBackMounts(t, "through", "d/read", "d/log", "lock")
+	holder := a.locked("lock")
+	if _, err := a.up.try("ufs", "set", "/", "write=back"); err == nil || !strings.Contains(err.Error(), "/lock is locked") {
+		t.Fatalf("a switch under a lock: %v", err)
+	}
+	a.ok(tryLock(holder, unix.LOCK_UN))
 	for _, mode := range []string{"back", "through", "back"} {
 		before, err := os.ReadFile(a.path("d/log"))
 		a.ok(err)
 		reader, log, made := a.open("d/read", os.O_RDONLY, ""), a.open("d/log", os.O_WRONLY|os.O_APPEND, "+"), a.create("d/made", "one")
 		a.up.run("ufs", "set", "/", "write="+mode)
+		if holder != nil { // its lock would be one of the path, and the other's one of the inode
+			next := b.locked("lock")
+			a.fails(tryLock(holder, unix.LOCK_EX), unix.ESTALE)
+			a.ok(errors.Join(holder.Close(), next.Close()))
+			holder = nil
+		}
 		a.write(made, " two")
 		a.sh(`mv d/made d/$1; echo new > d/tmp; mv d/tmp d/new; mkdir d/sub; rmdir d/sub`, mode)
 		a.ok(errors.Join(made.Close(), log.Close(), b.shows("d/"+mode, "one two"), b.shows("d/log", string(before)+"+")))

@@ -25,8 +25,8 @@ func TestLocksAcrossMounts(t *testing.T) {
 	}
 	cases := map[string]func(a, b *site){
 		"exclude": locksExclude, "ranges": rangesExclude, "handover": locksHandOver, "readers": lockingReaders, "new": newLockFiles,
-		"first-read": firstReadsFindTheNewVersion,
-		"renamed":    lockedFilesAreRenamed, "others": holdersSeeOtherFiles, "beside": opensBesideWriters,
+		"first-read": firstReadsFindTheNewVersion, "moved": movedFilesAreNotLockedTwice,
+		"renamed": lockedFilesAreRenamed, "others": holdersSeeOtherFiles, "beside": opensBesideWriters,
 		"wal-index": walIndexHasOneMount, "exits": locksEndWithTheirProcess, "wal": slow(walOfTwoMounts),
 		"counters": slow(countersOfTwoMounts), "sqlite": slow(sqliteOfTwoMounts), "options": slow(lockOptions),
 	}
@@ -231,6 +231,29 @@ func lockedFilesAreRenamed(a, b *site) {
 		}
 		a.ok(errors.Join(removed.Close(), os.Remove(a.path("empty"))))
 	}
+}
+
+// movedFilesAreNotLockedTwice has descriptors ask for a lock after another mount has renamed their file.
+func movedFilesAreNotLockedTwice(a, b *site) {
+	refusal := unix.ESTALE
+	if a.native {
+		refusal = unix.EWOULDBLOCK
+	}
+	for i, flags := range []int{os.O_RDONLY, os.O_RDWR} {
+		from, to := fmt.Sprint("from", i), fmt.Sprint("to", i)
+		a.put(from, "text")
+		removed := b.open(from, os.O_RDONLY, "")
+		a.ok(errors.Join(os.Remove(a.path(from)), tryLock(removed, unix.LOCK_EX), removed.Close()))
+
+		a.put(from, "next")
+		early := b.open(from, flags, "")
+		a.ok(os.Rename(a.path(from), a.path(to)))
+		a.locked(to)
+		a.fails(tryLock(early, unix.LOCK_EX), refusal)
+		a.fails(tryLock(early, unix.LOCK_SH), refusal) // a writer's file has lost its name by now
+	}
+	a.put("shell", "text")
+	b.sh(`exec 8< shell; mv "$1/shell" "$1/done"; exec 9< "$1/done"; flock 9; ! flock -n 8`, a.path(""))
 }
 
 func holdersSeeOtherFiles(a, b *site) {

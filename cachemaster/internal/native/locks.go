@@ -1,6 +1,7 @@
 package native
 
 import (
+	"cmp"
 	"context"
 	"time"
 
@@ -52,7 +53,7 @@ func (s *Server) mayLock(ctx context.Context, t *tree.Tx, l tree.Lock) error {
 		if err := namespace.CheckPath(string(l.GetPath())); err != nil {
 			return err
 		}
-		return rights.Check(access.Read, string(l.GetPath()))
+		return cmp.Or(rights.Check(access.Read, string(l.GetPath())), s.checkPathLock(string(l.GetPath())))
 	}
 	f, err := s.find(ctx, t, l.GetInode())
 	if err != nil {
@@ -68,6 +69,10 @@ func (s *Server) SetLock(ctx context.Context, asked *api.TreeOp) (*api.LockReply
 		return nil, err
 	} else if err := tree.CheckLock(op.GetLock()); err != nil {
 		return nil, err
+	}
+	if op.GetLock().GetInode() == 0 {
+		s.switching.RLock()
+		defer s.switching.RUnlock()
 	}
 	var held tree.Lock
 	var expired bool
@@ -101,6 +106,8 @@ func (s *Server) TestLock(ctx context.Context, r *api.TestLockRequest) (*api.Loc
 		err := s.read(ctx, func(t *tree.Tx) error {
 			reply.Expired = t.Session(l.Session) == nil || isOthers(t, authz.CallerOf(ctx), l.Session)
 			if reply.GetExpired() || len(l.GetRanges()) == 0 {
+				p := string(l.GetPath())
+				reply.Removed = s.wasRemoved(p) && authz.CallerOf(ctx).Rights.May(access.Read, p)
 				return nil
 			}
 			reply.Conflict = wire.FromRange(t.Conflict(t.Held(l), wire.ToRanges(l.GetRanges())))

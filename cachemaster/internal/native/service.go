@@ -3,6 +3,7 @@ package native
 import (
 	"context"
 	"log/slog"
+	"sync"
 	"time"
 
 	lru "github.com/hashicorp/golang-lru/v2"
@@ -102,12 +103,17 @@ type Service struct {
 	waiters  lockWaiters
 	// removed has the paths that were removed or renamed last under write-back; see checkFlushed.
 	removed *lru.Cache[string, struct{}]
+	// unnamed has those under write-through; see wasRemoved.
+	unnamed *lru.Cache[string, unnaming]
+	// switching is held by a switch to write-back, and shared by those who set locks by path.
+	switching sync.RWMutex
 }
 
 // New makes a service, and starts nothing.
 func New(d Deps) *Service {
 	s := &Service{Deps: d, waiters: newLockWaiters(), renaming: semaphore.NewWeighted(1)}
 	s.removed, _ = lru.New[string, struct{}](maxRemoved) // the size is positive
+	s.unnamed, _ = lru.New[string, unnaming](maxUnnamed)
 	s.Upkeep, s.Uploader = s.newKeeper(), s.newUploader()
 	return s
 }

@@ -22,11 +22,13 @@ type lockedFile struct{ *openfile.Handle }
 
 // Refresh lets `flock FILE COMMAND` lock an outdated descriptor. It reads nothing, and its command opens the file again.
 func (l lockedFile) Refresh() error {
-	err := errorOf(l.Ops.MoveToNewest())
-	if errors.Is(err, syscall.ESTALE) && procstatus.Command(l.Opener) == "flock" {
+	status := l.Ops.MoveToNewest()
+	if status == openfile.LockMoved {
+		return syscall.ESTALE
+	} else if status == gofuse.Status(syscall.ESTALE) && procstatus.Command(l.Opener) == "flock" {
 		return nil
 	}
-	return err
+	return errorOf(status)
 }
 
 // Commit is an fsync, but not for a mere reader: somebody who ignores locks may be halfway.

@@ -44,6 +44,7 @@ type Cluster interface {
 	Session() uint64
 	Set(ctx context.Context, l client.Lock, fence uint64) (in uint64, conflict *client.LockRange, err error)
 	Test(ctx context.Context, l client.Lock, wait bool) (*client.LockRange, error)
+	WasRemoved(ctx context.Context, path string) (bool, error)
 }
 
 // Key identifies a file, whatever its version.
@@ -126,6 +127,9 @@ func (t *Table) Find(key Key) *File {
 	defer t.mu.Unlock()
 	return t.files[key]
 }
+
+// WasRemoved is client.Locker.WasRemoved, for a file whose locks hold across mounts.
+func (t *Table) WasRemoved(path string) (bool, error) { return t.cluster.WasRemoved(t.life, path) }
 
 // Rekey has the locks of a file follow it to a key that is free.
 func (t *Table) Rekey(from, to Key) {

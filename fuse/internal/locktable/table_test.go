@@ -55,6 +55,8 @@ func (r *rig) expire() { r.with(func() { r.session++; clear(r.rows) }) }
 
 type masters struct{ *rig }
 
+func (masters) WasRemoved(context.Context, string) (bool, error) { return false, nil }
+
 func (m masters) Session() (session uint64) {
 	m.with(func() { session = m.session })
 	return session

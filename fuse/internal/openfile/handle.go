@@ -98,7 +98,8 @@ type LockOps interface {
 	LockKey() locktable.Key
 	// JoinLocks returns the locks of the file, which the caller leaves in the end.
 	JoinLocks() (*locktable.File, error)
-	// MoveToNewest follows the grant of a lock. It is ErrOldVersion if the descriptor would go on reading old bytes.
+	// MoveToNewest follows the grant of a lock. It is ErrOldVersion if the descriptor would go on reading old bytes,
+	// and LockMoved for ErrMoved.
 	MoveToNewest() gofuse.Status
 	// CommitToUnlock is Fsync, after whose failure those changes are never committed.
 	CommitToUnlock() gofuse.Status
@@ -107,3 +108,10 @@ type LockOps interface {
 // ErrOldVersion refuses a lock to a descriptor that cannot move to the newest version.
 var ErrOldVersion error = errs.E(errs.Stale, "", "", errors.New("the descriptor reads an older version of the file than the lock is for")).
 	WithHint("open the file again, or for writing")
+
+// ErrMoved refuses a lock to a descriptor whose file others may be locking by another path.
+var ErrMoved error = errs.E(errs.Stale, "", "", errors.New("the file was renamed or removed on another host after it was opened")).
+	WithHint("open the file again")
+
+// LockMoved is ESTALE for all programs, while flock(1) is spared that of ErrOldVersion.
+const LockMoved = gofuse.ENOENT

@@ -119,8 +119,8 @@ func (f *FS) dropPathName(n *node) {
 	})
 }
 
-// joinObject has an object enter the tree, since other hosts lock it by its inode. One that has lost
-// its name before is locked within this mount.
+// joinObject has an object enter the tree, since other hosts lock it by its inode. One that this mount
+// has removed before is locked within it.
 func (f *FS) joinObject(o *openFile) (*locktable.File, error) {
 	n, inode := o.node, &o.opening.inode
 	if inode.Load() == 0 && !n.removed.Load() {
@@ -128,11 +128,13 @@ func (f *FS) joinObject(o *openFile) (*locktable.File, error) {
 		f.dropPathName(n)
 	}
 	if inode.Load() == 0 && !n.removed.Load() { // it has other bytes by now
-		if e, err := f.adopt(target{node: n}, ""); err == nil {
-			f.mirror(n, o.opening, e)
-		} else if errs.KindOf(err) != errs.NotFound {
+		e, err := f.adopt(target{node: n}, "")
+		if errs.KindOf(err) == errs.NotFound {
+			return nil, openfile.ErrMoved
+		} else if err != nil {
 			return nil, err
 		}
+		f.mirror(n, o.opening, e)
 	}
 	return f.Locks.Join(o.LockKey(), inode.Load() != 0), nil
 }

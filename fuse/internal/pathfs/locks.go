@@ -1,7 +1,9 @@
 package pathfs
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"time"
 
 	gofuse "github.com/hanwen/go-fuse/v2/fuse"
@@ -64,12 +66,33 @@ func (o *openFile) MoveToNewest() gofuse.Status {
 	default:
 		moved, err = f.Through.refreshDraft(v.draft)
 	}
+	if n.removed.Load() && n.removal.Load() == 0 { // a draft has lost its name, and not to a removal by this mount
+		_, missing := f.Client.Stat(f.Req.Life, n.path(), client.StatOptions{})
+		err = cmp.Or(f.checkNotMoved(n, missing), err)
+	}
 	if lock.Unlock(); moved {
 		f.Kernel.DropPages(n.id)
 	} else if f.Through != nil && f.Through.mayBeMisnamed(n) {
 		f.dentries.dropName(n.path())
 	}
-	return f.Faults.Status("lock", n.path(), err)
+	status := f.Faults.Status("lock", n.path(), err)
+	if errors.Is(err, openfile.ErrMoved) {
+		return openfile.LockMoved
+	}
+	return status
+}
+
+// checkNotMoved follows a lookup of the path of a locked node. A file that was removed can still be locked: programs that
+// remove their lock files rely on that. One that was renamed has its locks at the new path.
+func (f *FS) checkNotMoved(n *node, lookup error) error {
+	if errs.KindOf(lookup) != errs.NotFound {
+		return lookup
+	}
+	removed, err := f.Locks.WasRemoved(n.path())
+	if err == nil && !removed {
+		return openfile.ErrMoved
+	}
+	return err
 }
 
 // moveReaders brings the readers of a node to the newest version, for one of them that has got a lock. They share
@@ -79,10 +102,10 @@ func (f *FS) moveReaders(o *openFile) (moved bool, _ error) {
 	v, _ := f.table.state(n)
 	e, err := f.Client.Stat(f.Req.Life, n.path(), client.StatOptions{WithTicket: true})
 	switch {
-	case errs.KindOf(err) == errs.NotFound:
+	case err != nil:
+		return false, f.checkNotMoved(n, err)
+	case e.Size+v.size == 0 || fileattr.DerivedNumber(e) == v.ino:
 		return false, nil
-	case err != nil || e.Size+v.size == 0 || fileattr.DerivedNumber(e) == v.ino:
-		return false, err
 	}
 	f.Entries.Drop(e.Path)
 	if o.opening.backing.IsSet() || o.opening.gone.Load() || fileattr.TypeOf(e) != fileattr.TypeFile || !f.awaitLockers(o.opening) {
