@@ -54,7 +54,8 @@ type Snapshot struct {
 	Bytes     int64 `json:"bytes"`
 	DoneFiles int64 `json:"done_files,omitempty"`
 	DoneBytes int64 `json:"done_bytes,omitempty"`
-	// LeftOut counts the objects whose keys have no place in a tree, and Reasons names the first of them.
+	// LeftOut counts the objects whose keys have no place in a tree, and Reasons names the first of them. Only
+	// the snapshots of earlier releases have any.
 	LeftOut int64    `json:"left_out"`
 	Reasons []string `json:"reasons,omitempty"`
 	Failure string   `json:"failure,omitempty"` // why it has failed

@@ -616,7 +616,9 @@ func TestCopyAndSnapshots(t *testing.T) {
 	c.run(t, "snapshot", "create", "/scratch/from", "/scratch/from/.snapshots/1")
 	c.run(t, "snapshot", "create", "/scratch/to", "/scratch/to/kept/1")
 	c.put(t, "/scratch/from/b")
-	wantSums(t, c.copy(t, mirrorOf("/scratch/from", "/scratch/to")), client.JobSums{Loaded: 2, Removed: 1})
+	job := mirrorOf("/scratch/from", "/scratch/to")
+	job.Options.Exclude = []string{".snapshots/**"}
+	wantSums(t, c.copy(t, job), client.JobSums{Loaded: 2, Removed: 1})
 	c.wantNames(t, "/scratch/to", "a", "b", "kept/1/old")
 
 	// The files of a snapshot have the versions of its source.
