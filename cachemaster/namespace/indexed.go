@@ -269,7 +269,8 @@ func (l *linkWalk) withoutIndex(ctx context.Context, info *ufs.Info) error {
 	switch line, err := l.x.FromMetadata(ctx, *info); {
 	case Passing(err):
 		return err
-	case err != nil: // so does a read of this version
+	case err != nil:
+		return nil //nolint:nilerr // a read of this version fails in the same way
 	case line.Link == "":
 		l.x.plain.Add(info.Path, info.Tag)
 	default:

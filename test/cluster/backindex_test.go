@@ -229,11 +229,10 @@ func unreadableIndexHidesNoLink(t *testing.T, u *uploading) {
 	defer u.proxy.Inject(nil)
 	for i, denied := range [][]string{{http.MethodGet}, {http.MethodGet, http.MethodHead}} {
 		u.denyIndex(denied...)
-		for _, prefix := range []string{"", "team"} {
+		for prefix, team := range map[string]string{"": "team", "team": ""} {
 			at := fmt.Sprint("/scoped", i, prefix)
 			u.addUFS(t, at, u.bucket.URI(prefix), options)
 			u.addUFS(t, at+"-listed", u.bucket.URI(prefix), options)
-			team := strings.TrimPrefix("team", prefix)
 			for _, p := range []string{"current/f", "latest", "v1/f"} {
 				wantPath(t, u.cl, path.Join(at, team, p), data)
 			}
@@ -261,15 +260,16 @@ func unreadableIndexHidesNoLink(t *testing.T, u *uploading) {
 
 	index := u.get(t, indexObject)
 	u.put(t, indexObject, index[:30])
-	for at, prefix := range map[string]string{"/damaged": "", "/damaged-above": "team"} {
-		u.addUFS(t, at, u.bucket.URI(prefix), options)
-		dir := path.Join(at, strings.TrimPrefix("team", prefix))
+	u.addUFS(t, "/damaged", u.bucket.URI(""), options)
+	u.addUFS(t, "/damaged-above", u.bucket.URI("team"), options)
+	dirs := []string{"/damaged/team", "/damaged-above"}
+	for _, dir := range dirs {
 		u.refuses(t, indexObject, "cat", dir+"/current/f")
 		u.refuses(t, indexObject, "cat", dir+"/latest")
 		u.refuses(t, indexObject, "ls", dir)
 	}
 	u.put(t, indexObject, index)
-	for _, dir := range []string{"/damaged/team", "/damaged-above"} {
+	for _, dir := range dirs {
 		eventually(t, "the repaired index is read", func() bool {
 			got, _ := readPath(t.Context(), u.cl, dir+"/latest")
 			return slices.Equal(got, data)
