@@ -28,7 +28,7 @@ func entryOf(e *api.Entry, validMS int64, asked time.Time) (*Entry, error) {
 		ValidUntil: validUntil(asked, validMS), Asked: asked, MountID: e.GetMountId(),
 		Writable: e.GetWritable(), Attr: wire.ToAttr(e.GetAttr()), StrictAttr: e.GetStrictAttr(), WriteBack: e.GetWriteBack(),
 		Marker: e.GetMarker(), StorageClass: e.GetStorageClass(), Restricted: e.GetRestricted(), ReadOnlyStore: e.GetReadOnlyStore(),
-		open: e.GetOpen(),
+		Open: e.GetOpen(),
 	}
 	if ms, rest := e.GetMtimeMs(), e.GetMtimeRest(); ms != 0 || rest != 0 {
 		out.MTime = time.UnixMilli(ms).Add(time.Duration(max(rest, 1) - 1))

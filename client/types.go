@@ -46,6 +46,8 @@ type Entry struct {
 	// Restricted says that modes may close the file to some users. One that they close to the caller
 	// has no Ticket.
 	Restricted bool `json:"-"`
+	// Open says that a writer has it open in HDFS, and Size ends at its last complete block.
+	Open bool `json:"-"`
 	// Spread says that no replica is to be kept on the hosts that read it.
 	Spread bool `json:"-"`
 	// StorageClass is that of an object in S3, unless it is STANDARD.
@@ -63,8 +65,6 @@ type Entry struct {
 	// Asked is when the question was sent: of two answers, the one that was asked
 	// for later counts.
 	Asked time.Time `json:"-"`
-
-	open bool // a writer has it open in HDFS
 }
 
 // IsLink reports whether the entry is a symbolic link. Dir and Size describe what it leads to.
@@ -86,7 +86,7 @@ func (e *Entry) CheckBytes() error {
 // CheckComplete returns ErrBusy for a file of which a copy would lack what its writer has not committed yet: a
 // Provisional one, or one that is open for writing in HDFS.
 func (e *Entry) CheckComplete() error {
-	if e.open || e.Provisional() {
+	if e.Open || e.Provisional() {
 		return errs.E(errs.Busy, "copy", e.Path, errors.New("it is still being written")).WithHint("try again after its close")
 	}
 	return nil

@@ -113,7 +113,7 @@ func (g *getter) withAttr(ctx context.Context, c *client.Client, e *client.Entry
 	case errors.Is(err, errs.Unsupported):
 		g.noAttr.Store(e.MountID, true)
 		return e, nil, nil
-	case e.Dir && errors.Is(err, errs.Permission): // it may lie above the caller's grants
+	case e.Dir && (errors.Is(err, errs.Permission) || errors.Is(err, errs.NotFound)): // above the caller's grants, or its list will fail
 		return e, nil, nil
 	}
 	return &whole, link, err
