@@ -208,6 +208,20 @@ func TestSnapshotReplacesADivergentLog(t *testing.T) {
 	}
 }
 
+// A deposed leader has compacted all its committed entries away, and its successor still has them.
+func TestOwnSnapshotBeforeADivergentLog(t *testing.T) {
+	inGroup(t, func(g *group, a, b, c *member) {
+		g.isolate(a)
+		for _, command := range numbered("lost", 3) {
+			a.raft.Apply([]byte(command), 0)
+		}
+		g.write(g.leaderAmong(b, c), "kept")
+		must.OK(g.t, g.compact(a))
+		g.heal()
+		g.converge()
+	})
+}
+
 // A master that was killed between a snapshot and the cleanup of its log, or ran an earlier release.
 func TestStartDropsALogThatItsSnapshotContradicts(t *testing.T) {
 	inGroup(t, func(g *group, a, _, c *member) {
@@ -306,7 +320,7 @@ func TestRandomFaults(t *testing.T) {
 							m.raft.Apply([]byte(command), 0)
 						}
 						for _, command := range []string{fmt.Sprint(m.name, step), fmt.Sprint("term", m.raft.CurrentTerm())} {
-							if _, err := m.Apply(t.Context(), []byte(command)); err == nil {
+							if g.confirms(m, command) {
 								confirmed = append(confirmed, command)
 							}
 						}

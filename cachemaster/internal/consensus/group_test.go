@@ -205,6 +205,18 @@ func (g *group) write(leader *member, commands ...string) {
 	}
 }
 
+// confirms tries a write, which may fail. One that hangs would run the virtual clock until memory is full.
+func (g *group) confirms(m *member, command string) bool {
+	g.t.Helper()
+	ctx, cancel := context.WithTimeout(g.t.Context(), 5*time.Minute)
+	defer cancel()
+	_, err := m.Apply(ctx, []byte(command))
+	if ctx.Err() != nil {
+		g.t.Fatalf("%s neither commits %q nor steps down", m.name, command)
+	}
+	return err == nil
+}
+
 func numbered(prefix string, n int) (commands []string) {
 	for i := range n {
 		commands = append(commands, fmt.Sprint(prefix, i))

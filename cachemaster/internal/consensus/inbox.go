@@ -117,11 +117,15 @@ func (in *inbox) installed(index, term uint64) error {
 	return in.log.DeleteRange(first, index)
 }
 
-// skipSnapshot takes out of an append what the snapshot covers, which is committed and so matches. The library
+// skipSnapshot takes out of an append what a snapshot covers, which is committed and so matches. The library
 // would compare it with the log, and refuse every append (https://github.com/hashicorp/raft/issues/697).
 func (in *inbox) skipSnapshot(r *raft.AppendEntriesRequest) {
-	if r.PrevLogEntry <= in.snapshot {
+	covered := in.snapshot
+	if first, err := in.log.FirstIndex(); err == nil && first > 0 {
+		covered = max(covered, first-1) // by the node's own snapshots
+	}
+	if r.PrevLogEntry <= covered {
 		r.PrevLogEntry, r.PrevLogTerm = 0, 0
-		r.Entries = slices.DeleteFunc(r.Entries, func(e *raft.Log) bool { return e.Index <= in.snapshot })
+		r.Entries = slices.DeleteFunc(r.Entries, func(e *raft.Log) bool { return e.Index <= covered })
 	}
 }
