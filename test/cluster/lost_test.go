@@ -63,9 +63,8 @@ func TestMountOfLostWrites(t *testing.T) {
 		f := open(name)
 		must.OK(t, read(f, name))
 		must.OK(t, f.Close())
-		held[name] = open(name) // it is cached: the kernel reads it without anybody
+		held[name] = open(name) // it is cached, but not on the disk
 	}
-	unlock := lockCache(t, w.CacheDir(), len(files), size)
 	readAll := func() {
 		t.Helper()
 		for name, f := range held {
@@ -84,39 +83,19 @@ func TestMountOfLostWrites(t *testing.T) {
 		return err
 	}))
 	readAll()
-	unlock()
 	must.OK(t, heal())
 	must.OK(t, c.DiskHasAll(bounded(t), w))
 	must.OK(t, thin.Forget())
 	readAll()
-	n, err := mount.Metric(t.Context(), `millrace_fuse_opens_total{mode="passthrough",reason="complete"}`)
-	must.OK(t, err)
-	if n == 0 {
-		t.Error("no file was opened by passthrough")
-	}
 	for _, f := range held {
 		must.OK(t, f.Close())
 	}
-}
-
-// lockCache keeps the backing files of a cache directory in memory. A read by passthrough has no
-// check, so it would see a page that the kernel has lost and reclaimed before its repair.
-func lockCache(t *testing.T, dir string, files int, size int64) (unlock func()) {
-	t.Helper()
-	names, err := filepath.Glob(filepath.Join(dir, "data", "*", "*", "*"))
-	if err != nil || len(names) != files {
-		t.Fatalf("backing files %v, want %d: %v", names, files, err)
-	}
-	var locks []func()
-	for _, name := range names {
-		f, err := os.Open(name)
-		must.OK(t, err)
-		locks = append(locks, testenv.LockPages(t, f, 0, size))
-		must.OK(t, f.Close())
-	}
-	return func() {
-		for _, unlock := range locks {
-			unlock()
+	must.Eventually(t, "a repaired file is passed through", func() bool {
+		for name := range files {
+			f := open(name)
+			must.OK(t, errors.Join(read(f, name), f.Close()))
 		}
-	}
+		n, _ := mount.Metric(t.Context(), `millrace_fuse_opens_total{mode="passthrough",reason="complete"}`)
+		return n > 0
+	})
 }

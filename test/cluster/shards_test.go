@@ -242,7 +242,11 @@ func TestShardsWithFlippedBits(t *testing.T) {
 	}
 	r.run(t, "free", "/scratch/f")
 	r.refuses(t, "fewer than 4 shards", "cat", "/scratch/f")
-	if r.sum(t, "millrace_worker_ufs_errors_total") == 0 {
+	counts := func(w *Process) bool {
+		n, _ := w.Metric(t.Context(), "millrace_worker_ufs_errors_total") // a worker that was not asked has no such series
+		return n > 0
+	}
+	if !slices.ContainsFunc(r.Workers(), counts) {
 		t.Error("no worker counts the read as an error of the under-store")
 	}
 }

@@ -133,7 +133,8 @@ func (t *trial) inheritance(ctx context.Context) (can abilities, err error) {
 	_, err = b.client.GetObjectTagging(ctx, &s3.GetObjectTaggingInput{Bucket: &b.name, Key: &t.key, RequestPayer: b.payer})
 	status, _ := statusOf(err)
 	can.hidesTags = status == http.StatusForbidden
-	if err = b.unlessDeclined(ctx, err); err != nil || b.Policy.Get(cannedACLHeader) != "" {
+	keepsNone := b.Policy.Get(cannedACLHeader) != "" || t.vendor == seaweedFS // which answers 500
+	if err = b.unlessDeclined(ctx, err); err != nil || keepsNone {
 		return can, err
 	}
 	acl, err := b.aclOf(ctx, t.key)
