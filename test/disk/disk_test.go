@@ -3,7 +3,9 @@ package disk_test
 import (
 	"errors"
 	"os"
+	"os/exec"
 	"path/filepath"
+	"syscall"
 	"testing"
 	"time"
 
@@ -90,6 +92,10 @@ func TestCut(t *testing.T) {
 	}
 	must.OK(t, write("synced", true))
 	must.OK(t, write("not", false))
+	other := exec.CommandContext(t.Context(), "sleep", "inf") // its namespace keeps the file system alive
+	other.SysProcAttr = &syscall.SysProcAttr{Unshareflags: syscall.CLONE_NEWNS}
+	must.OK(t, other.Start())
+	t.Cleanup(func() { _ = other.Wait() })
 	must.OK(t, m.Cut())
 	if err := write("late", true); err == nil {
 		t.Error("a write without power succeeds")

@@ -80,6 +80,13 @@ func (m *Image) Restore(ctx context.Context) error {
 	if err := Unmount(ctx, m.Dir); err != nil {
 		return err
 	}
+	// The mount namespace of another test may keep the dead file system alive, and mount(8) would attach that one again.
+	if err := copyImage(ctx, m.file, m.file+".new"); err != nil {
+		return err
+	}
+	if err := os.Rename(m.file+".new", m.file); err != nil {
+		return err
+	}
 	return m.mount(ctx)
 }
 
