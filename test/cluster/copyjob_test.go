@@ -224,8 +224,9 @@ func TestCopyJobs(t *testing.T) {
 		"refusals": copyRefusals, "filters": copyFilters, "retry": copyRetry, "incomplete": copyIncomplete,
 		"damage": copyDamage, "digest": copyWrongMD5, "replaced": copyReplaced, "manifest": copyManifest, "rotation": pruneUnderRotation,
 		"guards": pruneGuards, "renamed": pruneAfterRename, "backups": copyWithBackupDir, "aliases": copyOntoItself, "omissions": copyOmissions,
-		"spared": pruneRespectsFilters,
-		"cut":    restoreAfterCutRun, "nested": restoreNested, "pages": restoreNestedBehindAPage, "used": restoreOfAUsedCopy, "metadata": restoreMetadata,
+		"backup-links": backupDirKeepsLinks,
+		"spared":           pruneRespectsFilters,
+		"cut":              restoreAfterCutRun, "nested": restoreNested, "pages": restoreNestedBehindAPage, "used": restoreOfAUsedCopy, "metadata": restoreMetadata,
 		"again": restoreSameBytesAgain, "acls": restoreRevokedACLs, "unshown": copyOfReadOnlyDir,
 	} {
 		t.Run(name, func(t *testing.T) {

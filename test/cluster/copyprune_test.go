@@ -172,6 +172,40 @@ func copyWithBackupDir(t *testing.T, b between) {
 	}
 }
 
+// A bucket has links only in its manifest.
+func backupDirKeepsLinks(t *testing.T, b between) {
+	const src = "/scratch/linked"
+	job := mirrorOf(src, b.dst+"/now")
+	job.BackupDir = b.dst + "/old"
+	b.put(t, src+"/f", src+"/d/f", src+"/was-file")
+	link := func(name, target string) {
+		_ = b.cl.Remove(bounded(t), src+"/"+name, client.RemoveOptions{}) // it may be missing
+		must.OK(t, second(b.cl.Symlink(bounded(t), src+"/"+name, target, client.AttrChange{})))
+	}
+	for _, name := range []string{"changes", "d/goes", "stays", "turns"} {
+		link(name, "f")
+	}
+	b.copy(t, job)
+	link("changes", "d/f")
+	link("was-file", "f")
+	b.run(t, "rm", src+"/d/goes", src+"/turns")
+	b.put(t, src+"/turns")
+	b.copy(t, job)
+	b.run(t, "rm", src+"/was-file")
+	b.copy(t, job)
+
+	b.copy(t, copyOf(job.BackupDir, "/scratch/links-again"))
+	for name, want := range map[string]string{"changes": "f", "d/goes": "f", "turns": "f", "was-file": "f", "stays": ""} {
+		var got string
+		if e, err := b.cl.Stat(bounded(t), "/scratch/links-again/"+name, client.StatOptions{}); err == nil {
+			got = e.Attr.Link
+		}
+		if got != want {
+			t.Errorf("the backup of %s leads to %q, want %q", name, got, want)
+		}
+	}
+}
+
 func copyOntoItself(t *testing.T, b between) {
 	const refusal = "one is inside the other"
 	b.to.fill(t, "data/v2/a")

@@ -57,6 +57,7 @@ type finisher struct {
 
 	fail     func(name string, err error)
 	manifest *manifest.Writer // nil if the target gets none
+	dropped  dropped
 	changes  *errgroup.Group
 	dirs     []pair           // whose attributes are set when the pass leaves them, the innermost last
 	groups   map[string]*node // the target's first name of each file with several; nil if it lacks that
@@ -80,7 +81,12 @@ func (c *Copy) finish(ctx context.Context, fail func(string, error)) error {
 	if c.to.Native == nil && (root == nil || root.isDir()) {
 		err = c.writeManifest(ctx, func(w *manifest.Writer) error {
 			f.manifest = w
-			return cmp.Or(f.run(ctx), f.changes.Wait()) // a later change would count as somebody else's
+			f.dropped.open(ctx, c, old)
+			defer f.dropped.old.close()
+			if err := cmp.Or(f.run(ctx), f.changes.Wait()); err != nil { // a later change would count as somebody else's
+				return err
+			}
+			return f.dropped.backUp(ctx, c)
 		})
 	} else {
 		err = f.run(ctx)
@@ -98,6 +104,7 @@ func (f *finisher) run(ctx context.Context) error {
 			r, err = f.visit(ctx, p)
 		}
 		if err == nil && r != nil && f.manifest != nil {
+			f.dropped.pass(r)
 			err = f.manifest.Add(r.line())
 		}
 		if err != nil {
