@@ -54,6 +54,8 @@ type Object struct {
 	Length int64
 	// Metadata, if not nil, is where Read puts the metadata that its response has.
 	Metadata *objmeta.Metadata
+	// AsFile has Read refuse an object that write-back has stored for a symbolic link, if its response tells that.
+	AsFile bool
 	// Signature is that of the reader's ticket, which a native under-store wants. It may be empty.
 	Signature string
 	// VersionID, if set, selects the object whatever has its name now; see Versioner.

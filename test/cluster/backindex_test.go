@@ -256,6 +256,9 @@ func unreadableIndexHidesNoLink(t *testing.T, u *uploading) {
 	})
 	u.addUFS(t, "/confined", u.bucket.URI("team"), options)
 	wantPath(t, u.cl, "/confined/v1/f", data)
+	u.refuses(t, "symbolic link that no readable attribute index has", "cat", "/confined/latest")
+	u.addUFS(t, "/plain", u.bucket.URI("team"), options, "index=off")
+	wantPath(t, u.cl, "/plain/latest", []byte("v1/f"))
 	u.proxy.Inject(nil)
 
 	index := u.get(t, indexObject)

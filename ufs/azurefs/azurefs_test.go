@@ -30,7 +30,7 @@ func suiteOf(c *testenv.Cloud) ufstest.Cloud {
 		Cloud: c, Opener: Open,
 		Takes: func(path string) bool { return ufskind.Azure().CheckName(path) == nil },
 		Links: func(target string) []ufstest.Marked {
-			return []ufstest.Marked{{Data: target, Name: "is_symlink", Value: "true"}}
+			return []ufstest.Marked{{Data: target, Name: "is_symlink", Value: "true"}, {Data: target, Name: "mode", Value: "0120777"}}
 		},
 		Tune: func(s ufs.Store, pageSize int) {
 			b := s.(*store).bucket

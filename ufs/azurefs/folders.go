@@ -24,12 +24,21 @@ const (
 )
 
 func isSet(metadata map[string]*string, flag string) bool {
+	return strings.EqualFold(metadataValue(metadata, flag), "true")
+}
+
+// holdsLink also knows the links of write-back, so that credentials which may not read its index see them.
+func holdsLink(metadata map[string]*string) bool {
+	return isSet(metadata, linkMetadata) || objstore.IsLinkMode(metadataValue(metadata, "mode"))
+}
+
+func metadataValue(metadata map[string]*string, key string) string {
 	for name, v := range metadata {
-		if strings.EqualFold(name, flag) {
-			return strings.EqualFold(value(v), "true")
+		if strings.EqualFold(name, key) {
+			return value(v)
 		}
 	}
-	return false
+	return ""
 }
 
 // isHierarchical asks until it knows. An account of which nothing tells counts as flat for one call.

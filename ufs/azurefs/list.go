@@ -167,6 +167,6 @@ func objectOf(item *container.BlobItem) objstore.Object {
 		o.Size = *has.ContentLength
 	}
 	o.Class = classOf(string(value(has.AccessTier)), value(has.AccessTierInferred))
-	o.Folder, o.HoldsLink = o.Size <= 0 && isSet(item.Metadata, folderMetadata), isSet(item.Metadata, linkMetadata)
+	o.Folder, o.HoldsLink = o.Size <= 0 && isSet(item.Metadata, folderMetadata), holdsLink(item.Metadata)
 	return o
 }

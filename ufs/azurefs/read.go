@@ -35,7 +35,7 @@ func (b *bucket) Head(ctx context.Context, key string, _ objstore.HeadOptions) (
 		Key: key, ETag: h.Get("ETag"), Size: value(found.ContentLength), Modified: value(found.LastModified),
 	}
 	head.Class, head.Folder = head.Header.Get(objstore.ClassHeader), name == key && head.Size == 0 && isSet(found.Metadata, folderMetadata)
-	head.HoldsLink = isSet(found.Metadata, linkMetadata)
+	head.HoldsLink = holdsLink(found.Metadata)
 	return head, nil
 }
 

@@ -33,7 +33,10 @@ func suiteOf(c *testenv.Cloud) ufstest.Cloud {
 		Cloud: c, Opener: Open,
 		Takes: func(path string) bool { return ufskind.GCS().CheckName(path) == nil },
 		Links: func(target string) []ufstest.Marked {
-			return []ufstest.Marked{{Name: "gcsfuse_symlink_target", Value: target}, {Data: target, Name: "goog-reserved-file-is-symlink", Value: "true"}}
+			return []ufstest.Marked{
+				{Name: "gcsfuse_symlink_target", Value: target}, {Data: target, Name: "goog-reserved-file-is-symlink", Value: "true"},
+				{Data: target, Name: "mode", Value: "0120777"},
+			}
 		},
 		Tune: func(s ufs.Store, pageSize int) {
 			b := s.(*store).bucket

@@ -64,7 +64,7 @@ func (o *object) described() objstore.Object {
 		d.Class = o.Class
 	}
 	d.Link = o.Metadata[targetMetadata]
-	d.HoldsLink = d.Link == "" && strings.EqualFold(o.Metadata[linkMetadata], "true")
+	d.HoldsLink = d.Link == "" && (strings.EqualFold(o.Metadata[linkMetadata], "true") || objstore.IsLinkMode(o.Metadata["mode"]))
 	return d
 }
 

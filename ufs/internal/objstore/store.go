@@ -31,6 +31,7 @@ type Config struct {
 	// It may be nil if a refusal never changes them.
 	Credentials func() any
 
+	ShowsLinks  bool // the option index is not off
 	Writable    bool
 	Policy      http.Header   // properties of every object that is written
 	WholeLimit  int64         // the most bytes of one PUT or copy
@@ -53,7 +54,7 @@ func NewConfig(cfg ufs.Config, bucketURI, prefix string) (*Config, error) {
 	c := &Config{
 		URI: strings.TrimSuffix(bucketURI+"/"+prefix, "/"), Prefix: ufs.Join(prefix, ""), PageSize: 1000,
 		Limiter: ufslimit.New(limits), Now: time.Now, Pause: Backoff, Writable: ufs.Writable(cfg.Options), WholeLimit: MaxPartSize,
-		AbortAfter: DefaultAbortAfter, MaxMetadata: 2 << 10,
+		AbortAfter: DefaultAbortAfter, MaxMetadata: 2 << 10, ShowsLinks: cfg.Options[ufs.OptionIndex] != ufs.IndexOff,
 	}
 	return c, nil
 }
