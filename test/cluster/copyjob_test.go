@@ -225,8 +225,8 @@ func TestCopyJobs(t *testing.T) {
 		"damage": copyDamage, "digest": copyWrongMD5, "replaced": copyReplaced, "manifest": copyManifest, "rotation": pruneUnderRotation,
 		"guards": pruneGuards, "renamed": pruneAfterRename, "backups": copyWithBackupDir, "aliases": copyOntoItself, "omissions": copyOmissions,
 		"backup-links": backupDirKeepsLinks,
-		"spared":           pruneRespectsFilters,
-		"cut":              restoreAfterCutRun, "nested": restoreNested, "pages": restoreNestedBehindAPage, "used": restoreOfAUsedCopy, "metadata": restoreMetadata,
+		"spared":       pruneRespectsFilters,
+		"cut":          restoreAfterCutRun, "nested": restoreNested, "pages": restoreNestedBehindAPage, "used": restoreOfAUsedCopy, "metadata": restoreMetadata,
 		"again": restoreSameBytesAgain, "acls": restoreRevokedACLs, "unshown": copyOfReadOnlyDir,
 	} {
 		t.Run(name, func(t *testing.T) {

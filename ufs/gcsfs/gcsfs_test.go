@@ -34,7 +34,8 @@ func suiteOf(c *testenv.Cloud) ufstest.Cloud {
 		Takes: func(path string) bool { return ufskind.GCS().CheckName(path) == nil },
 		Links: func(target string) []ufstest.Marked {
 			return []ufstest.Marked{
-				{Name: "gcsfuse_symlink_target", Value: target}, {Data: target, Name: "goog-reserved-file-is-symlink", Value: "true"},
+				{Name: "gcsfuse_symlink_target", Value: target},
+				{Data: target, Name: "goog-reserved-file-is-symlink", Value: "true"},
 				{Data: target, Name: "mode", Value: "0120777"},
 			}
 		},
