@@ -87,7 +87,11 @@ func TestVersionOfADataSetByVersionIDs(t *testing.T) {
 
 	d.proxy.Reset()
 	made := d.snapshot(t, d.cl, "/data/train", "/scratch/december", client.SnapshotOptions{})
-	if got := d.proxy.Snapshot(); made.Method != client.MethodVersions || made.Files != int64(len(d.files)) || got.GetBytes > 0 || got.Head > 4 {
+	heads := slices.DeleteFunc(d.proxy.Requests(), func(r testenv.Request) bool {
+		repeated := r.Path == "/data/"+indexObject || r.Path == "/data/train/"+indexObject // if the puts have taken a minute
+		return r.Op != testenv.OpHead || repeated
+	})
+	if got := d.proxy.Snapshot(); made.Method != client.MethodVersions || made.Files != int64(len(d.files)) || got.GetBytes > 0 || len(heads) > 3 {
 		t.Errorf("%+v after the requests %+v", made, got)
 	}
 	d.replaceAll(t)

@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -270,10 +271,17 @@ func TestReadsOutlastSegments(t *testing.T) {
 	u := r.overBucket(t, "1")
 	r.ownDisk(t, u.Workers()[0], 256<<20)
 	files := map[string][]byte{"d/f": content("released", 128<<20)} // files keep their segments while half of the space is free
-	u.keepPending()
+	// Changes are refused, not cut off: after one without an answer, a file keeps its segments for 15 minutes.
+	var down atomic.Bool
+	u.proxy.Inject(func(r *http.Request, _ string) testenv.Fault {
+		if r.Method != http.MethodGet && r.Method != http.MethodHead {
+			return testenv.Fault{Status: http.StatusForbidden, Code: "AccessDenied"}
+		}
+		return testenv.Fault{Disconnect: down.Load()}
+	})
 	u.write(t, "d/f", client.WriteOptions{}, files["d/f"])
 	segments := u.segmentsWith(t, files["d/f"])
-	u.proxy.Inject(func(*http.Request, string) testenv.Fault { return testenv.Fault{Disconnect: true} })
+	down.Store(true)
 	u.shows(t, files)
 	u.proxy.Inject(nil)
 	u.arrives(t, files)
