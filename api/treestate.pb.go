@@ -3906,6 +3906,7 @@ type StoredObject struct {
 	// Of the origin of a content:
 	Mount         uint64 `protobuf:"varint,5,opt,name=mount,proto3" json:"mount,omitempty"`                         // the under-store mount that has it
 	VersionId     string `protobuf:"bytes,6,opt,name=version_id,json=versionId,proto3" json:"version_id,omitempty"` // of S3; empty: it is read by its key
+	AsFile        bool   `protobuf:"varint,7,opt,name=as_file,json=asFile,proto3" json:"as_file,omitempty"`         // see ufs.Object; the snapshots of earlier releases read as they did
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3980,6 +3981,13 @@ func (x *StoredObject) GetVersionId() string {
 		return x.VersionId
 	}
 	return ""
+}
+
+func (x *StoredObject) GetAsFile() bool {
+	if x != nil {
+		return x.AsFile
+	}
+	return false
 }
 
 // TreeBelow is what the leader saw of the under-store at the names of an operation.
@@ -6495,7 +6503,7 @@ const file_treestate_proto_rawDesc = "" +
 	"\vpinned_keys\x18\x04 \x01(\x03R\n" +
 	"pinnedKeys\x12!\n" +
 	"\fpinned_bytes\x18\x05 \x01(\x03R\vpinnedBytes\x12\x1a\n" +
-	"\brepeated\x18\x06 \x01(\bR\brepeated\"\x93\x01\n" +
+	"\brepeated\x18\x06 \x01(\bR\brepeated\"\xac\x01\n" +
 	"\fStoredObject\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\fR\x04path\x12\x10\n" +
 	"\x03tag\x18\x02 \x01(\fR\x03tag\x12\x12\n" +
@@ -6503,7 +6511,8 @@ const file_treestate_proto_rawDesc = "" +
 	"\x05draft\x18\x04 \x01(\tR\x05draft\x12\x14\n" +
 	"\x05mount\x18\x05 \x01(\x04R\x05mount\x12\x1d\n" +
 	"\n" +
-	"version_id\x18\x06 \x01(\tR\tversionId\"M\n" +
+	"version_id\x18\x06 \x01(\tR\tversionId\x12\x17\n" +
+	"\aas_file\x18\a \x01(\bR\x06asFile\"M\n" +
 	"\tTreeBelow\x12\x12\n" +
 	"\x04seen\x18\x01 \x01(\x04R\x04seen\x12,\n" +
 	"\x05names\x18\x02 \x03(\v2\x16.millrace.v2.TreeAdoptR\x05names\"\x80\x02\n" +

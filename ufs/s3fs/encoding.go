@@ -49,7 +49,7 @@ func encodingOf(ctx context.Context) string {
 // altered reports whether an answer is about the very version that was asked for,
 // and err says that it has other bytes: somebody on the way changed them.
 func altered(a objstore.Answer, obj ufs.Object, err error) bool {
-	if err == nil {
+	if err == nil || errors.Is(err, objstore.ErrUnknownLink) {
 		return false
 	}
 	tag, strong := objstore.StrongTag(strings.TrimPrefix(a.ETag, "W/"))

@@ -327,7 +327,9 @@ func (a *attempt) markLink(ctx context.Context, p string, n *api.TreeInode, trus
 }
 
 func (a *attempt) originOf(obj ufs.Object) *api.StoredObject {
-	return &api.StoredObject{Mount: a.source.Mount.ID, Path: []byte(obj.Path), Tag: []byte(obj.Tag), Size: obj.Length, VersionId: obj.VersionID}
+	return &api.StoredObject{
+		Mount: a.source.Mount.ID, Path: []byte(obj.Path), Tag: []byte(obj.Tag), Size: obj.Length, VersionId: obj.VersionID, AsFile: true,
+	}
 }
 
 // inodeOf returns an inode with a mode and the parent's owner, unless the under-store keeps its own.

@@ -180,7 +180,8 @@ func (s *Service) openObject(ctx context.Context, volume uint64, o *api.StoredOb
 	if err != nil { // its kind says nothing of the file
 		err = errs.Errorf(errs.Unavailable, "%s", err.Error())
 	}
-	return below, ufs.Object{Path: string(o.GetPath()), Tag: string(o.GetTag()), Length: o.GetSize(), VersionID: o.GetVersionId()}, release, err
+	obj := ufs.Object{Path: string(o.GetPath()), Tag: string(o.GetTag()), Length: o.GetSize(), VersionID: o.GetVersionId(), AsFile: o.GetAsFile()}
+	return below, obj, release, err
 }
 
 // request asks the under-store for the rest of the range; without one, for the metadata.

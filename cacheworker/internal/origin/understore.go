@@ -136,7 +136,7 @@ func (u *UnderStore) read(ctx context.Context, s source, req Request, sink Sink)
 // came after the response had begun.
 func (u *UnderStore) receive(ctx context.Context, s source, req Request, permit *admit.Permit, w Writer) (n int64, cut bool, err error) {
 	described := reading{asked: time.Now()}
-	body, err := u.request(ctx, s, req, &described.metadata)
+	body, err := u.request(ctx, s.store, req, &described.metadata)
 	if err != nil {
 		return 0, false, err
 	}
@@ -189,15 +189,15 @@ func ReadFull(body io.Reader, p []byte, last bool) error {
 }
 
 // request sends a request, and returns a body that is measured and traced.
-func (u *UnderStore) request(ctx context.Context, s source, req Request, metadata *objmeta.Metadata) (io.ReadCloser, error) {
+func (u *UnderStore) request(ctx context.Context, store ufs.Store, req Request, metadata *objmeta.Metadata) (io.ReadCloser, error) {
 	t, e := req.Ticket, req.Extent
 	req.trace(tracing.UnderStore)
 	span := tracing.From(ctx).Child("under-store read", tracing.Client)
 	span.SetRange(t.Path, e.Offset, e.Length)
 	sent := time.Now()
 	object := objectOf(t)
-	object.Metadata, object.AsFile = metadata, s.origin == nil // a snapshot keeps what it was made with
-	body, err := s.store.Read(ctx, object, e)
+	object.Metadata, object.AsFile = metadata, true
+	body, err := store.Read(ctx, object, e)
 	if err != nil {
 		span.End(err)
 		return nil, err

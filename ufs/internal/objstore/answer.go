@@ -52,7 +52,7 @@ func ByteRange(e block.Extent) string {
 func (c *Config) Accept(a Answer, body io.ReadCloser, obj ufs.Object, e block.Extent) (io.ReadCloser, error) {
 	err := checkAnswer(a, obj, e)
 	if err == nil && obj.AsFile && c.ShowsLinks && a.Header.Get(DraftHeader) != "" && IsLinkMode(a.Header.Get(modeHeader)) {
-		err = errUnknownLink
+		err = ErrUnknownLink
 	}
 	if err == nil {
 		body, err = checkLength(a, body, e.Length)

@@ -17,8 +17,8 @@ import (
 // maxKnownLinks bounds the targets that a store remembers, so that it does not read them for every listing.
 const maxKnownLinks = 64 << 10
 
-// errUnknownLink is for S3, whose listings have no metadata. A lookup of each small object would double their cost.
-var errUnknownLink error = errs.Errorf(errs.Invalid, "it is a symbolic link that no readable attribute index has").
+// ErrUnknownLink is for S3, whose listings have no metadata. A lookup of each small object would double their cost.
+var ErrUnknownLink error = errs.Errorf(errs.Invalid, "it is a symbolic link that no readable attribute index has").
 	WithHint("let the credentials read the index above the prefix, or run `millrace ufs import`; the option index=off shows plain objects")
 
 // IsLinkMode reports whether the metadata "mode", as addAttr writes it, is that of a symbolic link.
