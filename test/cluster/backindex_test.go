@@ -85,7 +85,9 @@ func otherBindingsSeeLinksModesAndTimes(t *testing.T, u *uploading) {
 		if e, err := u.cl.Stat(bounded(t), "/"+root+"replaced", client.StatOptions{}); err != nil || e.Attr != nil {
 			t.Errorf("%s: another object has the attributes of the old one: %+v, %v", mode, e, err)
 		}
-		if listed, err := os.ReadDir(in(m, "as-"+mode)); len(listed) != len(modes) {
+		listed, err := os.ReadDir(in(m, "as-"+mode))
+		ofServer := func(e os.DirEntry) bool { return strings.Contains(e.Name(), ".sgwtmp.") } // versitygw lists its temporary files
+		if listed = slices.DeleteFunc(listed, ofServer); len(listed) != len(modes) {
 			t.Errorf("%s: the root has %v, %v", mode, listed, err)
 		}
 		if mode != "read-only" {

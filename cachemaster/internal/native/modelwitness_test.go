@@ -257,7 +257,11 @@ func (b *bucket) isHidden(p string, before objects) bool {
 			return true
 		}
 	}
-	_, isFile := b.objects[p]
-	b.rig.read(func(t *tree.Tx) { isFile = isFile || t.InodeOf(t.Key(volume, p)).Exists() && !b.fileSystem }) // it is about to be uploaded
-	return isFile && before[p+"/"] != b.objects[p+"/"]
+	o, isFile := b.objects[p]
+	besideDir := false
+	b.rig.read(func(t *tree.Tx) { // what is about to be uploaded counts too
+		besideDir = isFile && o.data == "" && o != before[p] && t.InodeOf(t.Key(volume, p+"/")).Exists() && !b.fileSystem
+		isFile = isFile || t.InodeOf(t.Key(volume, p)).Exists() && !b.fileSystem
+	})
+	return besideDir || isFile && before[p+"/"] != b.objects[p+"/"]
 }
