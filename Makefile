@@ -40,6 +40,8 @@ endef
 
 # The libraries are installed without bytecode, so that only what is imported is compiled: once.
 unexport PYTHONDONTWRITEBYTECODE
+# Under sudo, the mount of `up` would belong to the calling user, where tests expect their own.
+unexport SUDO_UID SUDO_GID
 
 # What ruff checks, from sdk/python.
 PYTHON_SOURCES := . ../../bench/python ../../bench/work/training.py ../../test/chaos ../../test/python ../../test/hadoop ../../test/e2e

@@ -30,7 +30,8 @@ const localRightsTTL = time.Second
 // applies gives its rights:
 //   - The certificate of a worker, master or administrator allows everything.
 //   - A valid access token allows its paths.
-//   - Where security is not required, all others read everything, and write as their uid allows.
+//   - Where security is not required, all others read everything, and write as their uid allows,
+//     unless the worker is private and excludes them.
 //   - A user of this host without an access token has the grants of its local name.
 //
 // By the last two, file modes apply as well: see modeGuard.
@@ -70,6 +71,8 @@ func (g *principal) acceptToken(encoded []byte) error {
 	switch {
 	case err == nil:
 		g.token.Store(&token)
+	case g.peer.User.Excluded:
+		return g.peer.User.Admit()
 	case !t.Required(), len(encoded) == 0 && g.peer.Local:
 		g.token.Store(nil)
 	case len(encoded) == 0:
@@ -88,7 +91,7 @@ func (g *principal) rights(ctx context.Context) (*access.Rights, time.Time, erro
 	case token != nil && (token.Expiry.IsZero() || time.Now().Before(token.Expiry)):
 		return &token.Rights, token.Expiry, nil
 	case !t.Required():
-		return nil, time.Time{}, nil
+		return nil, time.Time{}, g.peer.User.Admit()
 	case token != nil:
 		return nil, time.Time{}, forbidden("the access token of %s expired at %s", token.Rights.Name, token.Expiry.Format(time.RFC3339)).
 			WithHint("no master has renewed it, or the clocks differ")

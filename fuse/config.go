@@ -31,10 +31,10 @@ type Config struct {
 	// AllowOther lets users other than the one who mounts enter the mount.
 	// Without root it needs user_allow_other in /etc/fuse.conf.
 	AllowOther bool `toml:"allow_other"`
-	// UID is the owner of all files and directories. -1: the user who mounts.
+	// UID is the owner of all files and directories. -1: the user who mounts; for
+	// `sudo millrace up`, the one who ran sudo.
 	UID int64 `toml:"uid"`
-	// GID is the group of all files and directories. -1: that of the process
-	// that mounts.
+	// GID is the group of all files and directories. -1: that user's group.
 	GID int64 `toml:"gid"`
 	// Umask is cleared from the modes 0444 of files and 0555 of directories,
 	// or 0666 and 0777 where they can be written; octal. It does not apply where
@@ -95,6 +95,8 @@ type Config struct {
 	// the mount table, so that other programs on the host find the cluster
 	// that a path belongs to.
 	Masters []string `toml:"-"`
+	// SudoUID and SudoGID are the user who has run sudo, if the mount is for that user; else 0.
+	SudoUID, SudoGID uint32 `toml:"-"`
 }
 
 // What Config.Passthrough may be.
@@ -318,6 +320,12 @@ func (c *Config) look() (fileattr.Look, error) {
 		UID: uint32(os.Geteuid()), GID: uint32(os.Getegid()),
 		FileMode: fileattr.TypeFile | files, DirMode: fileattr.TypeDir | dirs, WriteBits: 0o222 &^ umask,
 		UIDSet: c.UID >= 0, GIDSet: c.GID >= 0, FileModeSet: c.FileMode != "", DirModeSet: c.DirMode != "",
+	}
+	if c.SudoUID != 0 && os.Geteuid() == 0 {
+		l.UID, l.GID = c.SudoUID, c.SudoGID
+		if !c.AllowOther {
+			l.PrivateTo = c.SudoUID
+		}
 	}
 	if c.UID >= 0 {
 		l.UID = uint32(c.UID)

@@ -61,7 +61,7 @@ func (m *Mount) mount(ctx context.Context, raw gofuse.RawFileSystem, fs *fileSys
 	}
 	root := os.Geteuid() == 0
 	options := &gofuse.MountOptions{
-		AllowOther:           m.cfg.AllowOther,
+		AllowOther:           m.cfg.AllowOther || t.Look.PrivateTo != 0,
 		Options:              []string{"default_permissions"},
 		Name:                 fsSubtype,
 		FsName:               sourceOf(m.cfg.Masters, m.root),

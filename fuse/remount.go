@@ -56,6 +56,7 @@ func (m *Mount) CheckOptions(options string) error {
 	if now.Write = WriteOff; m.running.fs.Look.Writes {
 		now.Write = WriteOn
 	}
+	now.AllowOther = now.AllowOther || m.running.fs.Look.PrivateTo != 0 // mount(8) repeats what the kernel shows
 	wanted, err := ParseOptions(now, options)
 	if err == nil && !reflect.DeepEqual(wanted, now) {
 		return errs.Errorf(errs.Invalid, "the options %s differ from those in effect, which a remount keeps", options).WithHint("unmount and mount it to change them")

@@ -4,6 +4,7 @@ import (
 	"io"
 	"log/slog"
 	"slices"
+	"strconv"
 	"strings"
 
 	"millrace/internal/logging"
@@ -37,6 +38,16 @@ func (e Environ) Get(name string) string {
 		}
 	}
 	return ""
+}
+
+// sudoUser returns the user who has started this process through sudo; zeros if there is none.
+func (e Environ) sudoUser() (uid, gid int) {
+	u, err := strconv.ParseUint(e.Get("SUDO_UID"), 10, 32)
+	g, _ := strconv.ParseUint(e.Get("SUDO_GID"), 10, 32)
+	if err != nil {
+		return 0, 0
+	}
+	return int(u), int(g)
 }
 
 // without returns an environment without one of its variables.

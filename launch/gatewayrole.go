@@ -7,7 +7,6 @@ import (
 	"net"
 	"os"
 	"path/filepath"
-	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -104,8 +103,8 @@ func (n *node) listenLocal(ctx context.Context, lenient bool) (net.Listener, err
 	return nil, err
 }
 
-// listenUnix opens a socket for all users. They could read over loopback anyway, and with
-// security on each one is authorized.
+// listenUnix opens a socket to which all users can connect. The gateway authorizes each, and can
+// then tell those whom it refuses why.
 func (n *node) listenUnix(ctx context.Context, path string) (net.Listener, error) {
 	l, err := n.listen(ctx, gatewayRole, "unix", daemon.Endpoint{
 		What: "the gateway's local socket", Network: "unix", Address: path, Setting: "gateway.unix_socket",
@@ -181,10 +180,10 @@ func (n *node) startGateway(ctx context.Context, l gatewayListeners, masters []s
 		servers.Fail(err)
 		return nil, servers.Wait(ctx)
 	}
-	callers, writers := judge.New(through, cl), slices.Concat(c.WriteUIDs, n.settings.Security.AdminUIDs)
+	callers := judge.New(through, cl)
 	loc, err := local.New(c.Config, local.Deps{
 		Client: local.ClientOf(cl), Listener: l.unix, DescriptorUIDs: n.settings.Worker.DescriptorUIDs, Version: n.deps.Version,
-		Judge: callers, WriteUIDs: writers,
+		Judge: callers,
 	}, log, reg)
 	if err != nil {
 		return fail(err)
@@ -201,7 +200,7 @@ func (n *node) startGateway(ctx context.Context, l gatewayListeners, masters []s
 	}
 	if l.webhdfs != nil {
 		srv, err := webhdfs.New(c.WebHDFS.Config, webhdfs.Deps{
-			Client: cl, Listener: l.webhdfs, Judge: callers, WriteUIDs: writers, MaxRequests: c.S3.MaxRequests,
+			Client: cl, Listener: l.webhdfs, Judge: callers, MaxRequests: c.S3.MaxRequests,
 		}, log, reg)
 		if err != nil {
 			return fail(err)

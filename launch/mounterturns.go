@@ -54,7 +54,7 @@ func (n *node) startInCharge(ctx context.Context, p MounterPlan, m *mounter.Moun
 		defer m.Stop()
 		defer announceMounter(context.WithoutCancel(ctx), p.DataDir, m)()
 		for {
-			err := m.Serve(ctx, n.settings.Security.Restrict(l))
+			err := m.Serve(ctx, l)
 			if _, _ = l.Close(), lock.Close(); !errors.Is(err, mounter.ErrRetired) {
 				return err
 			}

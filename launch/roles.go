@@ -126,7 +126,7 @@ func (n *node) listen(ctx context.Context, role, name string, e daemon.Endpoint)
 	if name != "s3" && name != "webhdfs" { // which limit what other hosts may do
 		n.warnExposed(ctx, l.Addr().String())
 	}
-	return n.settings.Security.Restrict(l), nil
+	return l, nil
 }
 
 // lock makes a data directory and takes its lock.

@@ -7,6 +7,7 @@ import (
 	"math"
 	"net/netip"
 	"path/filepath"
+	"slices"
 
 	"github.com/prometheus/client_golang/prometheus"
 
@@ -28,7 +29,10 @@ func (s *Settings) ToolSecurity(log *slog.Logger) (security.Transport, error) {
 func (n *node) secure(ctx context.Context, role security.Role, dataDir string, reg prometheus.Registerer) (security.Transport, error) {
 	cfg := n.settings.Security
 	cfg.AuditLog = cmp.Or(cfg.AuditLog, filepath.Join(dataDir, auditFile))
-	cfg.WriteUIDs = n.settings.Gateway.WriteUIDs
+	cfg.WriteUIDs, cfg.ReadUIDs = n.settings.Gateway.WriteUIDs, slices.Concat(cfg.ReadUIDs, n.settings.Worker.DescriptorUIDs)
+	if cfg.Private {
+		cfg.SudoUID, _ = n.deps.Environ.sudoUser()
+	}
 	t, err := security.Open(cfg, role, n.log.With("role", string(role)))
 	if err != nil {
 		return t, err
@@ -51,7 +55,7 @@ func (n *node) secure(ctx context.Context, role security.Role, dataDir string, r
 // warnExposed warns, once for the process, that an address serves other hosts without authentication.
 func (n *node) warnExposed(ctx context.Context, address string) {
 	at, err := netip.ParseAddrPort(address)
-	if cfg := &n.settings.Security; err != nil || at.Addr().IsLoopback() || cfg.Mode == security.Required || cfg.Private {
+	if err != nil || at.Addr().IsLoopback() || !n.settings.Security.ServesAnyHost() {
 		return
 	}
 	n.warnedExposed.Do(func() {

@@ -66,6 +66,10 @@ clients, and a FUSE mount if MOUNTPOINT is given. The under-store URI (s3://buck
 az://container, gs://bucket, hdfs://namenode/dir or file:///dir) is bound at /. With native: the
 cluster keeps the files itself, in its data directory.
 
+It serves only the user who starts it and root. Under sudo, the calling user can also read, write
+and pin, and use the mount. --mount-opt allow_other opens the mount to all users of the host, as
+file modes allow. security.read_uids admits further users by all other ways.
+
 When reads work, it prints one line to standard output, with - if there is no mount point:
 
   ready URI MOUNTPOINT http://MASTER_HTTP

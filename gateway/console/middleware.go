@@ -69,6 +69,9 @@ func (s *Server) asCaller(h handler) handler {
 		if err != nil {
 			return statusError{errs.E(errs.Permission, "", "", err), http.StatusUnauthorized}
 		}
+		if token == "" && caller.Identity.Role == "" && caller.User.Excluded {
+			return s.exclude(r, caller)
+		}
 		// A token does not count here: it is not verified yet, and anybody can make up many.
 		user := cmp.Or(caller.Identity.Name, fairshare.UserIn(r.Context()))
 		if !s.underWay.TryAcquire(user) {
@@ -93,6 +96,16 @@ func (s *Server) asCaller(h handler) handler {
 		}
 		return err
 	}
+}
+
+// exclude refuses a caller whom a private master does not serve. The status 401 makes the console ask for
+// a token, which helps only while security is on.
+func (s *Server) exclude(r *http.Request, c security.Caller) error {
+	err := s.security.Refuse(c, r.Pattern, "", c.User.Admit())
+	if s.security.On() {
+		return statusError{err, http.StatusUnauthorized}
+	}
+	return err
 }
 
 // bearerToken returns the caller's token, if any, and refuses a request without the required

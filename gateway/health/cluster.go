@@ -58,7 +58,7 @@ func (c Cluster) Check(ctx context.Context) (Findings, *client.Status) {
 	st, err := e.status(ctx, c.Client.Masters)
 	switch {
 	case errs.KindOf(err) == errs.Permission:
-		e.Problem(check, fmt.Sprintf("masters %v: %v", c.Client.Masters, err), CredentialsAdvice)
+		e.Problem(check, fmt.Sprintf("masters %v: %v", c.Client.Masters, err), "have its owner admit this user, or "+CredentialsAdvice)
 		return e.Findings, nil
 	case err != nil:
 		e.Problem(check, fmt.Sprintf("masters %v: %v", c.Client.Masters, err),

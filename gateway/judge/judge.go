@@ -156,6 +156,14 @@ func (j Judge) HasOwnGrants(uid int) bool {
 	return listed || j.Required()
 }
 
+// AdmitUser refuses a user whom a private gateway excludes, and who has no grants of their own.
+func (j Judge) AdmitUser(u access.LocalUser) error {
+	if u.Excluded && u.Name != "" && j.HasOwnGrants(u.UID) {
+		return nil
+	}
+	return u.Admit()
+}
+
 func (j Judge) named(ctx context.Context, from, name string) (Caller, error) {
 	r, err := j.rights.Get(ctx, name)
 	if err != nil {

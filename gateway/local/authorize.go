@@ -30,7 +30,7 @@ const (
 // authorized runs an op with the rights of the connection's user, and writes the audit log.
 func (t *task) authorized(op operation) (err error) {
 	if t.who, err = t.c.s.deps.Judge.User(t.parent, t.c.uid); err == nil {
-		t.parent = access.WithAccount(t.parent, t.who.Account(t.c.account))
+		t.parent = access.WithAccount(t.parent, t.who.Account(t.c.local.Account))
 		err = op.do(t)
 	}
 	switch {
@@ -94,7 +94,7 @@ func (t *task) statAncestor(p string) found {
 // master confirms the version: the under-store may have been bound a moment ago.
 func (t *task) verifyTicket(e *client.Entry) error {
 	const op = "read the ticket of"
-	if t.c.account != nil && e.Restricted {
+	if t.c.local.Account != nil && e.Restricted {
 		return errs.E(errs.Stale, op, e.Path, errors.New("this gateway has not issued it, and the file has another version by now"))
 	} else if t.who.ReadsAll() {
 		return nil

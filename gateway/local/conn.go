@@ -39,10 +39,10 @@ type conn struct {
 	s       *Server
 	nc      net.Conn
 	in      *bufio.Reader
-	uid     int             // of the client
-	account *access.Account // nil if modes do not apply
-	user    string          // whose slot it holds
-	passFDs bool            // this client may have descriptors
+	uid     int              // of the client
+	local   access.LocalUser // what the client may do where no grants apply
+	user    string           // whose slot it holds
+	passFDs bool             // this client may have descriptors
 	// writeTimeout is how long the client may read nothing of an answer.
 	writeTimeout time.Duration
 	extended     time.Time // when the write deadline was last renewed
@@ -81,7 +81,7 @@ func newConn(s *Server, nc net.Conn, passFDs bool) *conn {
 		uid = noUser
 	}
 	return &conn{
-		s: s, uid: uid, account: s.deps.Judge.AccountOf(nc), user: fairshare.Peer(nc),
+		s: s, uid: uid, local: s.deps.Judge.UserOf(nc), user: fairshare.Peer(nc),
 		nc: nc, in: bufio.NewReaderSize(nc, readBuffer), passFDs: passFDs, writeTimeout: stallTimeout,
 	}
 }

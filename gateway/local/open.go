@@ -78,7 +78,7 @@ func (t *task) known(f *file) (found, bool) {
 		return found{err: err}, true
 	}
 	if err := t.verifyTicket(e); err != nil {
-		if now := t.cached(p); t.c.account != nil && now != nil && now.FileID == e.FileID {
+		if now := t.cached(p); t.c.local.Account != nil && now != nil && now.FileID == e.FileID {
 			return found{now, true, nil}, true
 		}
 		return found{e, true, err}, t.boundErr != nil
@@ -96,7 +96,7 @@ func (t *task) known(f *file) (found, bool) {
 
 // cached returns the SDK's entry of a file, unless modes may close that to the caller.
 func (t *task) cached(p string) *client.Entry {
-	if e := t.c.s.deps.Client.Known(p); lookahead.Serves(e, t.c.account) {
+	if e := t.c.s.deps.Client.Known(p); lookahead.Serves(e, t.c.local.Account) {
 		return e
 	}
 	return nil
@@ -108,12 +108,12 @@ func (t *task) ask(f *found, path name) {
 	e, err := t.c.s.deps.Client.Stat(t.wait(), p, client.StatOptions{WithTicket: true})
 	if err == nil {
 		t.c.s.deps.Client.Remember([]*client.Entry{e})
-		t.c.s.ahead.AskedFor(t.c.account, p)
+		t.c.s.ahead.AskedFor(t.c.local.Account, p)
 	}
 	switch {
 	case !f.fixed, err == nil && e.FileID == f.e.FileID:
 		f.e, f.err = e, err
-	case t.c.account != nil && f.err != nil && err != nil && !errors.Is(err, errs.NotFound):
+	case t.c.local.Account != nil && f.err != nil && err != nil && !errors.Is(err, errs.NotFound):
 		f.err = err
 	}
 }

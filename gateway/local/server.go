@@ -38,9 +38,6 @@ type Deps struct {
 	// DescriptorUIDs are the users beside root and this process's own who get
 	// descriptors of cached files.
 	DescriptorUIDs []int
-	// WriteUIDs are the users beside root and this process's own who may write where no grants
-	// apply.
-	WriteUIDs []int
 	// Version is what hello reports.
 	Version string
 	// Judge is the authorizer. Its zero value is for a gateway without security.

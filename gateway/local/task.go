@@ -84,6 +84,9 @@ func (t *task) run() error {
 		return errs.E(errs.Unsupported, "answer", "", fmt.Errorf("this version does not know the op %q", t.q.op))
 	}
 	t.c.s.count.requests.WithLabelValues(t.q.op).Inc()
+	if err := t.c.s.deps.Judge.AdmitUser(t.c.local); err != nil {
+		return err
+	}
 	if op.open {
 		return op.do(t)
 	}

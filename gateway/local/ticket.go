@@ -83,7 +83,7 @@ func (t *task) issued(e *client.Entry) *client.Entry {
 		bare.Ticket = nil
 		return &bare
 	}
-	if t.c.account == nil || e.Ticket == nil {
+	if t.c.local.Account == nil || e.Ticket == nil {
 		return e
 	}
 	sealed, ticket := *e, *e.Ticket

@@ -37,7 +37,7 @@ func (t *task) writable(n name) (string, error) {
 func (t *task) authorize(change access.Change) error {
 	s := t.c.s
 	if !s.deps.Judge.HasOwnGrants(t.c.uid) {
-		if err := (access.LocalPolicy{Writers: s.deps.WriteUIDs}).User(t.c.uid).Rights().Authorize(change); err != nil {
+		if err := t.c.local.Rights().Authorize(change); err != nil {
 			return err
 		}
 	}

@@ -76,7 +76,7 @@ func TestWhoMayWrite(t *testing.T) {
 		access.Everyone:   judgetest.At(access.Load, "/"),
 	}}
 	for mode, users := range map[string]map[int]string{
-		"off":               {me: "abx", other: "", configured: "abx", ann: ""},
+		security.Off:        {me: "abx", other: "", configured: "abx", ann: ""},
 		security.Permissive: {me: "ab", other: "", configured: "ab", ann: "a"},
 		security.Required:   {me: "ab", other: "", configured: "", ann: "a"},
 	} {
@@ -86,12 +86,9 @@ func TestWhoMayWrite(t *testing.T) {
 		}
 		serve(t, fullClient{newFakeClient()}, func(_ *Config, d *Deps) {
 			d.Listener.Close()
-			d.Listener, d.WriteUIDs = l, []int{configured}
-			if mode != "off" {
-				cfg := securitytest.New(t).Config(security.Gateway, judgetest.Gateway)
-				cfg.Mode, cfg.LocalUsers = mode, []string{strconv.Itoa(ann) + "=ann"}
-				d.Judge = judge.New(securitytest.Open(t, cfg, security.Gateway), masters)
-			}
+			cfg := securitytest.New(t).Config(security.Gateway, judgetest.Gateway)
+			cfg.Mode, cfg.LocalUsers, cfg.WriteUIDs = mode, []string{strconv.Itoa(ann) + "=ann"}, []int{configured}
+			d.Listener, d.Judge = l, judge.New(securitytest.Open(t, cfg, security.Gateway), masters)
 		})
 		for uid, writes := range users {
 			c := dialAs(t, uid, l.Addr().String())

@@ -49,8 +49,12 @@ func (s *Server) authenticate(ctx context.Context, c *call) (err error) {
 			return err
 		}
 	}
-	if c.account = httpd.AccountOf(ctx); c.sig != nil { // a key of the file names nobody
+	user := httpd.UserOf(ctx)
+	c.account = s.authorizer.AccountOf(user)
+	if c.sig != nil { // a key of the file names nobody
 		c.account = c.account.AsWriter()
+	} else if err := user.Admit(); err != nil {
+		return err
 	}
 	c.who, err = s.authorizer.Nameless(ctx, c.r.RemoteAddr)
 	return err

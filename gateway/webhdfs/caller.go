@@ -53,9 +53,8 @@ func (c *caller) alias() string { return access.LocalName(c.uid) }
 
 // callers identifies the callers of requests.
 type callers struct {
-	judge     judge.Judge
-	writeUIDs []int
-	http      *httpd.Server
+	judge judge.Judge
+	http  *httpd.Server
 }
 
 // identify sets the caller of a request, or refuses it.
@@ -84,12 +83,17 @@ func (cs callers) identify(ctx context.Context, c *call) error {
 }
 
 func (cs callers) byUID(ctx context.Context, c *call) (err error) {
-	c.who.account = httpd.AccountOf(ctx)
-	if uid, local := httpd.UserOf(ctx); local && uid != peercred.Unknown {
-		if c.who.uid = uid; !cs.judge.HasOwnGrants(uid) {
-			c.who.ceiling = new(access.LocalPolicy{Writers: cs.writeUIDs}.User(uid).Rights())
+	user := httpd.UserOf(ctx)
+	if err := cs.judge.AdmitUser(user); err != nil {
+		return err
+	}
+	c.who.account = cs.judge.AccountOf(user)
+	if user.Name != "" && user.UID != peercred.Unknown {
+		c.who.uid = user.UID
+		if !cs.judge.HasOwnGrants(user.UID) {
+			c.who.ceiling = new(user.Rights())
 		}
-		c.who.Caller, err = cs.judge.User(ctx, uid)
+		c.who.Caller, err = cs.judge.User(ctx, user.UID)
 		c.who.account = c.who.Account(c.who.account)
 		return err
 	}

@@ -88,7 +88,7 @@ func (l *locality) gatewayFor(ctx context.Context, c *call, part block.Extent) s
 	}
 	holders := slices.DeleteFunc(where.holders(part), func(h client.WorkerHost) bool { return !h.Here && len(h.WebHDFS) == 0 })
 	from, _, _ := net.SplitHostPort(c.r.RemoteAddr)
-	_, local := httpd.UserOf(ctx)
+	local := httpd.UserOf(ctx).Name != ""
 	if own := slices.IndexFunc(holders, func(h client.WorkerHost) bool { return local && h.Here || !local && h.Name == from }); own > 0 {
 		holders[0], holders[own] = holders[own], holders[0]
 	}

@@ -29,9 +29,6 @@ type Deps struct {
 	Client   *client.Client
 	Listener net.Listener // Run closes it
 	Judge    judge.Judge
-	// WriteUIDs are the users of this host who may write where no grants apply to them, beside root
-	// and this process's own.
-	WriteUIDs []int
 	// MaxRequests is as in the configuration of the S3 gateway.
 	MaxRequests int
 }
@@ -62,14 +59,14 @@ func New(cfg Config, d Deps, log *slog.Logger, reg prometheus.Registerer) (*Serv
 	return &Server{
 		http: h, ahead: ahead, expected: expected, metrics: m, log: log,
 		hosts:      newHostNames(cfg, net.DefaultResolver.LookupAddr),
-		callers:    callers{judge: d.Judge, writeUIDs: d.WriteUIDs, http: h},
+		callers:    callers{judge: d.Judge, http: h},
 		operations: operations(d.Client, h, ahead, expected),
 	}, nil
 }
 
 // Run serves until ctx ends, then gives requests under way a moment to end.
 func (s *Server) Run(ctx context.Context) error {
-	if tcp, ok := s.http.Addr().(*net.TCPAddr); ok && !tcp.IP.IsLoopback() && !s.callers.judge.Required() {
+	if tcp, ok := s.http.Addr().(*net.TCPAddr); ok && !tcp.IP.IsLoopback() && s.callers.judge.ServesAnyHost() {
 		s.log.WarnContext(ctx, "WebHDFS listens beyond loopback, where callers from other hosts may read all that is not private: "+
 			"set security.mode to required (docs/security.md), or keep them out by a firewall", "address", tcp.String())
 	}

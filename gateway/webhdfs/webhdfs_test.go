@@ -32,10 +32,9 @@ func FuzzDelegationToken(f *testing.F) {
 	})
 }
 
-// No setting for the users of this host lets others write.
 func TestCallersOnOtherHostsOnlyRead(t *testing.T) {
 	c := &call{r: httptest.NewRequestWithContext(t.Context(), http.MethodPut, "/", nil)}
-	must.OK(t, callers{writeUIDs: []int{access.EveryUID}}.identify(t.Context(), c))
+	must.OK(t, callers{}.identify(t.Context(), c))
 	must.OK(t, c.who.check(access.Read, "/f"))
 	if err := c.who.check(access.Write, "/f"); !errors.Is(err, errs.Permission) {
 		t.Errorf("write: %v", err)

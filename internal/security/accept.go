@@ -63,6 +63,8 @@ func (t Transport) Admit(c Caller, role Role) error {
 		}
 	case t.Required():
 		return refusal(errors.New("the caller has shown no certificate")).WithHint("`millrace certs issue` makes one")
+	case c.User.Excluded:
+		return c.User.Admit()
 	case role != AnyRole:
 		return c.User.Rights().Check(access.Admin, "/")
 	}

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
@@ -11,7 +12,7 @@ import (
 	"millrace/internal/size"
 )
 
-// The modes. Off is what Auto is without certificates.
+// The modes.
 const (
 	Off        = "off"
 	Auto       = "auto"
@@ -21,9 +22,10 @@ const (
 
 // Config is the section [security].
 type Config struct {
-	// Mode is "auto", "permissive" or "required". "permissive" speaks TLS with whoever
+	// Mode is "auto", "permissive", "required" or "off". "permissive" speaks TLS with whoever
 	// can, and treats all others as without security. "required" refuses them. "auto" is
-	// "permissive" while certificates lie in dir, and without security otherwise.
+	// "permissive" while dir has certificates, and without security otherwise. "off" ignores
+	// certificates, and opens `up` to all who reach it.
 	Mode string `toml:"mode"`
 	// Dir holds ca.crt, and ROLE.crt with ROLE.key for each role of this host, as
 	// `millrace certs issue` writes them; or tls.crt and tls.key. A user may have a
@@ -48,11 +50,17 @@ type Config struct {
 	AdminUIDs []int `toml:"admin_uids"`
 	// WriteUIDs are those who may write without a certificate: gateway.write_uids.
 	WriteUIDs []int `toml:"-"`
+	// ReadUIDs are the numeric IDs of further users of this host who may read and load
+	// while the server is private. -1 stands for all users.
+	ReadUIDs []int `toml:"read_uids"`
+	// SudoUID is the user who has started a private server through sudo; 0 if there is none.
+	SudoUID int `toml:"-"`
 	// IgnoreModes, on the masters, lets commands, SDKs and gateways use files whatever their
 	// modes and owners are. Only mounts then check these.
 	IgnoreModes bool `toml:"ignore_modes"`
-	// Private closes all connections but those of root, the server's own user and
-	// admin_uids on this host. Python's private caches set it.
+	// Private refuses callers without a certificate, token or S3 key, except these users of
+	// this host: root, the server's own, the one who ran sudo, and those in admin_uids, read_uids,
+	// gateway.write_uids and worker.descriptor_uids. `up` is private unless mode is "off".
 	Private bool `toml:"private"`
 	// LocalRoots are the directories below which file:// under-stores, and the files that
 	// options of under-stores name, must lie while security is on.
@@ -66,7 +74,7 @@ type Config struct {
 func DefaultConfig() Config {
 	return Config{
 		Mode: Auto, Dir: "~/.millrace/security", ReloadInterval: size.Duration(10 * time.Second),
-		LocalUsers: []string{}, AdminUIDs: []int{}, LocalRoots: []string{},
+		LocalUsers: []string{}, AdminUIDs: []int{}, ReadUIDs: []int{}, LocalRoots: []string{},
 	}
 }
 
@@ -76,8 +84,8 @@ func (c *Config) Validate() error {
 	bad := func(field string, v any, want string) {
 		list = append(list, fmt.Errorf("security.%s: %q: want %s", field, v, want))
 	}
-	if c.Mode != Auto && c.Mode != Permissive && c.Mode != Required {
-		bad("mode", c.Mode, "auto, permissive or required")
+	if !slices.Contains([]string{Auto, Permissive, Required, Off}, c.Mode) {
+		bad("mode", c.Mode, "auto, permissive, required or off")
 	}
 	if c.ReloadInterval.Std() < 10*time.Millisecond {
 		bad("reload_interval", c.ReloadInterval, "10ms or more")
@@ -92,7 +100,7 @@ func (c *Config) Validate() error {
 			bad("local_roots", root, "an absolute path")
 		}
 	}
-	return errors.Join(append(list, CheckUIDs("security.admin_uids", c.AdminUIDs))...)
+	return errors.Join(append(list, CheckUIDs("security.admin_uids", c.AdminUIDs), CheckUIDs("security.read_uids", c.ReadUIDs))...)
 }
 
 // CheckUIDs refuses what cannot stand in the list of users that a key names.

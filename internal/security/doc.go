@@ -12,7 +12,8 @@
 // every peer and records in the Caller why it is refused, so that each protocol can report the
 // cause in its own way. Servers must check Caller.Refused first.
 //
-// A caller without an identity is known by uid if it is on this host: see Caller.User.
+// A caller without an identity is known by uid if it is on this host: see Caller.User. Servers must
+// call its Admit before they serve a caller who has shown no certificate, token or key.
 //
 // Invariants:
 //   - A token is sent over TLS alone, and only to a verified master.

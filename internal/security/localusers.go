@@ -3,15 +3,15 @@ package security
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
+	"math"
 	"net"
 	"os"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
-	"syscall"
 
 	"google.golang.org/grpc/metadata"
 
@@ -30,6 +30,9 @@ const (
 	makerHeader   = "millrace-maker"
 )
 
+// excludedLevel is the LEVEL in userHeader of a user who is access.LocalUser.Excluded.
+const excludedLevel = math.MaxUint8
+
 // maxUserName is the length of the longest name of a grant.
 const maxUserName = 128
 
@@ -41,7 +44,7 @@ type userKey struct{}
 func (c *Config) userOf(nc net.Conn) access.LocalUser {
 	uid, local := peercred.Local(nc)
 	if !local {
-		return access.LocalUser{}
+		return access.LocalUser{Excluded: c.isPrivate()}
 	}
 	return c.localUser(nc, uid)
 }
@@ -60,8 +63,7 @@ func (c *Config) localUser(nc net.Conn, uid int) access.LocalUser {
 
 // AccountOf returns the account of a gateway's caller without a token or key of the cluster: nil for
 // an administrator of this host, and access.Nobody for a caller from another.
-func (t Transport) AccountOf(nc net.Conn) *access.Account {
-	u := t.UserOf(nc)
+func (t Transport) AccountOf(u access.LocalUser) *access.Account {
 	if t.s != nil && u.Level == 0 {
 		return access.Nobody()
 	}
@@ -71,8 +73,27 @@ func (t Transport) AccountOf(nc net.Conn) *access.Account {
 // IgnoresModes is Config.IgnoreModes.
 func (t Transport) IgnoresModes() bool { return t.s != nil && t.s.cfg.IgnoreModes }
 
+// isPrivate reports whether Private has an effect. Where security is required, grants decide instead.
+func (c *Config) isPrivate() bool { return c.Private && c.Mode != Required }
+
 func (c *Config) policy() access.LocalPolicy {
-	return access.LocalPolicy{Admins: c.AdminUIDs, Writers: c.WriteUIDs}
+	p := access.LocalPolicy{Admins: c.AdminUIDs, Writers: append(slices.Clip(c.WriteUIDs), c.SudoUID), Readers: c.ReadUIDs}
+	if !c.isPrivate() {
+		p.Readers = []int{access.EveryUID}
+	}
+	return p
+}
+
+// ServesAnyHost reports whether other hosts are served without a certificate or token.
+func (t Transport) ServesAnyHost() bool { return t.s == nil || t.s.cfg.ServesAnyHost() }
+
+// ServesAnyHost is Transport.ServesAnyHost.
+func (c *Config) ServesAnyHost() bool { return !c.Private && c.Mode != Required }
+
+// RanSudo reports whether an account, which may be nil, is Config.SudoUID. That user writes and sets
+// rules, but is no administrator: binding a directory would give them root's files without sudo.
+func (t Transport) RanSudo(a *access.Account) bool {
+	return t.s != nil && a != nil && t.s.cfg.SudoUID != 0 && int(a.UID) == t.s.cfg.SudoUID
 }
 
 // checkServer keeps a master or worker from trusting a plain connection to an ordinary user,
@@ -101,39 +122,6 @@ func (t Transport) UserOf(nc net.Conn) access.LocalUser {
 	return t.s.cfg.userOf(nc)
 }
 
-// Restrict returns l, or with Config.Private a listener that closes the connections of all
-// but this host's administrators. Those that it returns are l's own.
-func (c *Config) Restrict(l net.Listener) net.Listener {
-	if !c.Private {
-		return l
-	}
-	return privateListener{l, c}
-}
-
-type privateListener struct {
-	net.Listener
-
-	cfg *Config
-}
-
-func (l privateListener) Accept() (net.Conn, error) {
-	for {
-		nc, err := l.Listener.Accept()
-		if err != nil || l.cfg.userOf(nc).Level == access.Admin {
-			return nc, err
-		}
-		_ = nc.Close() // nothing was read or sent
-	}
-}
-
-// SyscallConn lets servers set options of the socket.
-func (l privateListener) SyscallConn() (syscall.RawConn, error) {
-	if socket, ok := l.Listener.(syscall.Conn); ok {
-		return socket.SyscallConn()
-	}
-	return nil, errors.ErrUnsupported
-}
-
 // ForUser returns a context whose calls name the user behind a gateway to the masters, for
 // the audit log and as the owner of jobs. The gateway has authorized them itself.
 func ForUser(ctx context.Context, name string) context.Context {
@@ -153,6 +141,9 @@ func (t Transport) addUserHeaders(ctx context.Context, headers map[string]string
 		headers[name] = value
 	}
 	u, named := ctx.Value(userKey{}).(access.LocalUser)
+	if u.Excluded {
+		u.Level = excludedLevel
+	}
 	if named {
 		add(userHeader, strconv.Itoa(int(u.Level))+" "+u.Name)
 	}
@@ -192,7 +183,9 @@ func forwarded(ctx context.Context, c Caller) Caller {
 	if c.User.Rights().May(access.Admin, "/") {
 		c.User.Name = name
 	}
-	if l := access.Level(level); l != 0 && c.User.Rights().May(l, "/") {
+	if level == excludedLevel {
+		c.User.Excluded = true
+	} else if l := access.Level(level); l != 0 && c.User.Rights().May(l, "/") {
 		c.User.Level = l
 	}
 	return c

@@ -5,42 +5,51 @@ import (
 	"testing"
 
 	"millrace/internal/access"
-	"millrace/internal/peercred"
+	"millrace/internal/must"
 	"millrace/internal/security"
 	"millrace/internal/security/securitytest"
 	"millrace/internal/testenv"
 )
 
-func TestPrivateListener(t *testing.T) {
+// fromAnotherHost is a connection whose peer the kernel does not know.
+type fromAnotherHost struct{ net.Conn }
+
+func (fromAnotherHost) LocalAddr() net.Addr  { return &net.TCPAddr{IP: net.IPv4(192, 0, 2, 1)} }
+func (fromAnotherHost) RemoteAddr() net.Addr { return &net.TCPAddr{IP: net.IPv4(192, 0, 2, 2)} }
+
+func TestWhomAPrivateServerAdmits(t *testing.T) {
 	testenv.Require(t, testenv.Root)
+	const user = 61031
+	l, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0")
+	must.OK(t, err)
+	defer l.Close()
+	dialed, err := testenv.DialAs(t.Context(), user, "tcp", l.Addr().String())
+	must.OK(t, err)
+	defer dialed.Close()
+	local, err := l.Accept()
+	must.OK(t, err)
+	defer local.Close()
 	for _, tc := range []struct {
-		cfg  security.Config
-		want int // who is accepted first
+		cfg           security.Config
+		local, remote access.Level
 	}{
-		{security.Config{}, 61031},
-		{security.Config{Private: true, WriteUIDs: []int{61031}}, 0},
-		{security.Config{Private: true, AdminUIDs: []int{access.EveryUID}}, 61031},
+		{security.Config{}, access.Load, access.Admin},
+		{security.Config{Private: true, ReadUIDs: []int{user + 1}, SudoUID: user + 2}, 0, 0},
+		{security.Config{Private: true, ReadUIDs: []int{user}}, access.Load, 0},
+		{security.Config{Private: true, ReadUIDs: []int{access.EveryUID}}, access.Load, 0},
+		{security.Config{Private: true, WriteUIDs: []int{user}}, access.Write, 0},
+		{security.Config{Private: true, SudoUID: user}, access.Write, 0},
+		{security.Config{Private: true, AdminUIDs: []int{user}}, access.Admin, 0},
 	} {
-		l, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0")
-		if err != nil {
-			t.Fatal(err)
-		}
-		t.Cleanup(func() { l.Close() })
-		for _, uid := range []int{61031, 0} {
-			nc, err := testenv.DialAs(t.Context(), uid, "tcp", l.Addr().String())
-			if err != nil {
-				t.Fatal(err)
+		tc.cfg.Mode, tc.cfg.ReloadInterval = security.Auto, security.DefaultConfig().ReloadInterval
+		server := securitytest.Open(t, tc.cfg, security.Master)
+		for nc, want := range map[net.Conn]access.Level{local: tc.local, fromAnotherHost{}: tc.remote} {
+			u := server.UserOf(nc)
+			refusal := server.Admit(security.Caller{User: u}, security.AnyRole)
+			if r := u.Rights(); (refusal != nil) != (want == 0) || r.May(max(want, access.Read), "/") != (want != 0) || r.May(want+1, "/") {
+				t.Errorf("%+v gives %v the rights %v (%v), want %v", tc.cfg, nc.RemoteAddr(), r.Grants, refusal, want)
 			}
-			t.Cleanup(func() { nc.Close() })
 		}
-		nc, err := tc.cfg.Restrict(l).Accept()
-		if err != nil {
-			t.Fatal(err)
-		}
-		if got, _ := peercred.Local(nc); got != tc.want {
-			t.Errorf("%+v accepts uid %d, want %d", tc.cfg, got, tc.want)
-		}
-		nc.Close()
 	}
 }
 

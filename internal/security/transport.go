@@ -61,6 +61,9 @@ func Open(cfg Config, role Role, log *slog.Logger) (Transport, error) {
 
 // read returns what the files hold; nil if they say that security is off.
 func (s *state) read() (*material, error) {
+	if s.cfg.Mode == Off {
+		return nil, nil //nolint:nilnil // as said above
+	}
 	m, err := readMaterial(&s.cfg, s.role)
 	if errors.Is(err, errAbsent) && s.cfg.Mode == Auto && s.cfg.TokenFile == "" {
 		err = nil
@@ -164,7 +167,7 @@ func (t Transport) Warnings() (list []error) {
 // shutOut warns a master or worker whose security is off because it may not read the directory,
 // as when root has created the files.
 func (s *state) shutOut() []error {
-	if s == nil || !s.role.isMember() {
+	if s == nil || !s.role.isMember() || s.cfg.Mode == Off {
 		return nil
 	}
 	if _, err := os.Stat(filepath.Join(s.cfg.Dir, AuthorityFile)); errors.Is(err, fs.ErrPermission) {

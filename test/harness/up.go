@@ -30,7 +30,7 @@ type Up struct {
 // NewUp describes an `up` that keeps everything in dir, and mounts at point unless that is
 // empty. It is not started.
 func NewUp(program process.Program, dir, uri, point string, flags ...string) *Up {
-	program.Env = append([]string{"MILLRACE_WORKER_MEMORY=0"}, program.Env...)
+	program.Env = append([]string{"MILLRACE_WORKER_MEMORY=0", "SUDO_UID="}, program.Env...)
 	u := &Up{Process: NewProcess("up", dir, program, flags...), URI: uri, Data: filepath.Join(dir, "data")}
 	u.MountPoint = point
 	return u

@@ -24,21 +24,21 @@ import (
 	"millrace/internal/protocol"
 	"millrace/internal/rpcerr"
 	"millrace/internal/testenv"
-	"millrace/test/harness"
 )
 
 // localUser is a user of this host who tries a cluster without security.
 type localUser struct {
-	*site
-
-	uid int
+	master string // its gRPC address
+	uid    int
 }
+
+func (s *site) user(uid int) localUser { return localUser{s.Addresses()[0], uid} }
 
 func (u localUser) dial(ctx context.Context, network, address string) (net.Conn, error) {
 	return testenv.DialAs(ctx, u.uid, network, address)
 }
 
-func (u localUser) command(ctx context.Context, line string) error {
+func (u localUser) command(ctx context.Context, line string, env ...string) error {
 	program, err := os.Open(binary) // whose directory is closed to other users
 	if err != nil {
 		return err
@@ -46,7 +46,7 @@ func (u localUser) command(ctx context.Context, line string) error {
 	defer program.Close()
 	cmd := exec.CommandContext(ctx, "/proc/self/fd/3", strings.Fields(strings.ReplaceAll(line, "UID", fmt.Sprint(u.uid)))...)
 	cmd.Dir, cmd.ExtraFiles, cmd.Stdin = "/", []*os.File{program}, strings.NewReader("new")
-	cmd.Env = []string{"HOME=/nonexistent", "MILLRACE_MASTERS=" + u.Addresses()[0]}
+	cmd.Env = append([]string{"HOME=/nonexistent", "MILLRACE_MASTERS=" + u.master}, env...)
 	cmd.SysProcAttr = credentialOf(u.uid)
 	if out, err := cmd.CombinedOutput(); err != nil {
 		return fmt.Errorf("%w: %s", err, out)
@@ -54,12 +54,12 @@ func (u localUser) command(ctx context.Context, line string) error {
 	return nil
 }
 
-func (u localUser) request(ctx context.Context, p *harness.Process, method, page string) error {
-	r, err := http.NewRequestWithContext(ctx, method, "http://"+p.Address("http")+page, nil)
+func (u localUser) request(ctx context.Context, address, method, page string) error {
+	r, err := http.NewRequestWithContext(ctx, method, "http://"+address+page, nil)
 	if err != nil {
 		return err
 	}
-	resp, err := (&http.Transport{DialContext: u.dial, DisableKeepAlives: true}).RoundTrip(r)
+	resp, err := webAs(u.uid).Do(r)
 	if err != nil {
 		return err
 	}
@@ -71,8 +71,8 @@ func (u localUser) request(ctx context.Context, p *harness.Process, method, page
 	return err
 }
 
-func (u localUser) call(ctx context.Context, p *harness.Process, method string) error {
-	cc, err := grpc.NewClient(p.Address("grpc"), grpc.WithTransportCredentials(insecure.NewCredentials()),
+func (u localUser) call(ctx context.Context, address, method string) error {
+	cc, err := grpc.NewClient(address, grpc.WithTransportCredentials(insecure.NewCredentials()),
 		grpc.WithUserAgent(fmt.Sprint("millrace/", protocol.Number)),
 		grpc.WithContextDialer(func(ctx context.Context, address string) (net.Conn, error) { return u.dial(ctx, "tcp", address) }))
 	if err != nil {
@@ -83,9 +83,9 @@ func (u localUser) call(ctx context.Context, p *harness.Process, method string) 
 }
 
 // writeAtWorker goes past the masters, which the SDK would ask first.
-func (u localUser) writeAtWorker(ctx context.Context) error {
+func (u localUser) writeAtWorker(ctx context.Context, address string) error {
 	c, err := testenv.AsUser(u.uid, func() (*blockio.Conn, error) {
-		return blockio.Dial(ctx, "tcp", u.Workers()[0].Address("data"), blockio.DefaultClientConfig())
+		return blockio.Dial(ctx, "tcp", address, blockio.DefaultClientConfig())
 	})
 	if err != nil {
 		return err
@@ -98,21 +98,21 @@ func (u localUser) writeAtWorker(ctx context.Context) error {
 	return failure(c.Write(ctx, head, nil, make([]byte, 4096)))
 }
 
-// speakRaft returns what the master says to a peer who has nothing to say.
-func (u localUser) speakRaft(ctx context.Context) error {
-	nc, err := u.dial(ctx, "tcp", u.Masters()[0].Address("raft"))
+// speakRaft returns the master's refusal, if it sends one.
+func (u localUser) speakRaft(ctx context.Context, address string) error {
+	nc, err := u.dial(ctx, "tcp", address)
 	if err != nil {
 		return err
 	}
 	defer nc.Close()
-	if err := nc.(*net.TCPConn).CloseWrite(); err != nil {
+	if _, err := nc.Write([]byte{0}); err != nil { // with certificates, a master waits for the first byte
 		return err
 	}
-	said, err := io.ReadAll(nc)
-	if len(said) > 0 {
-		err = errors.New(string(said))
+	_ = nc.(*net.TCPConn).CloseWrite() // the master may have closed it already
+	if said, _ := io.ReadAll(nc); strings.HasPrefix(string(said), "refused:") {
+		return errors.New(string(said))
 	}
-	return err
+	return nil
 }
 
 func TestLocalUsersWithoutSecurity(t *testing.T) {
@@ -125,20 +125,21 @@ func TestLocalUsersWithoutSecurity(t *testing.T) {
 	must.OK(t, errors.Join(os.Chmod(s.source, 0o777), os.Chmod(s.source+"/d/f", 0o644)))
 	s.run(t, "sync", "/")
 	ctx, master, worker := t.Context(), s.Masters()[0], s.Workers()[0]
-	type attempt struct {
-		needs access.Level
-		do    func(localUser) error
-	}
+	console, ops := master.Address("http"), worker.Address("http")
 	attempts := map[string]attempt{
-		"HTTP: list":        {access.Load, func(u localUser) error { return u.request(ctx, master, "GET", "/api/v1/ls?path=/") }},
-		"HTTP: free":        {access.Load, func(u localUser) error { return u.request(ctx, master, "POST", "/api/v1/free?path=/d") }},
-		"HTTP: metrics":     {access.Load, func(u localUser) error { return u.request(ctx, worker, "GET", "/metrics") }},
-		"HTTP: pin":         {access.Admin, func(u localUser) error { return u.request(ctx, master, "POST", "/api/v1/pin?path=/d") }},
-		"HTTP: settings":    {access.Admin, func(u localUser) error { return u.request(ctx, worker, "GET", "/debug/config") }},
-		"pose as a worker":  {access.Admin, func(u localUser) error { return u.call(ctx, master, api.WriteService_Committed_FullMethodName) }},
-		"pose as a master":  {access.Admin, func(u localUser) error { return u.call(ctx, worker, api.WorkerService_Figures_FullMethodName) }},
-		"write at a worker": {access.Write, func(u localUser) error { return u.writeAtWorker(ctx) }},
-		"speak Raft":        {access.Admin, func(u localUser) error { return u.speakRaft(ctx) }},
+		"HTTP: list":     {access.Load, func(u localUser) error { return u.request(ctx, console, "GET", "/api/v1/ls?path=/") }},
+		"HTTP: free":     {access.Load, func(u localUser) error { return u.request(ctx, console, "POST", "/api/v1/free?path=/d") }},
+		"HTTP: metrics":  {access.Load, func(u localUser) error { return u.request(ctx, ops, "GET", "/metrics") }},
+		"HTTP: pin":      {access.Admin, func(u localUser) error { return u.request(ctx, console, "POST", "/api/v1/pin?path=/d") }},
+		"HTTP: settings": {access.Admin, func(u localUser) error { return u.request(ctx, ops, "GET", "/debug/config") }},
+		"pose as a worker": {access.Admin, func(u localUser) error {
+			return u.call(ctx, master.Address("grpc"), api.WriteService_Committed_FullMethodName)
+		}},
+		"pose as a master": {access.Admin, func(u localUser) error {
+			return u.call(ctx, worker.Address("grpc"), api.WorkerService_Figures_FullMethodName)
+		}},
+		"write at a worker": {access.Write, func(u localUser) error { return u.writeAtWorker(ctx, worker.Address("data")) }},
+		"speak Raft":        {access.Admin, func(u localUser) error { return u.speakRaft(ctx, master.Address("raft")) }},
 	}
 	for line, needs := range map[string]access.Level{
 		"cat /d/f": access.Load, "load /d": access.Load, "status": access.Load, "du --cached /": access.Load,
@@ -150,7 +151,7 @@ func TestLocalUsersWithoutSecurity(t *testing.T) {
 	lists := map[access.Level]string{access.Write: "gateway.write_uids", access.Admin: "security.admin_uids"}
 	for uid, level := range map[int]access.Level{reader: access.Load, writer: access.Write, admin: access.Admin} {
 		for name, a := range attempts {
-			err := a.do(localUser{s, uid})
+			err := a.do(s.user(uid))
 			if level >= a.needs && err != nil || level < a.needs && !strings.Contains(fmt.Sprint(err), fmt.Sprint(uid, " to the server's ", lists[a.needs])) {
 				t.Errorf("uid %d, %s: %v", uid, name, err)
 			}

@@ -170,9 +170,9 @@ func (s *modeSite) testJobs(t *testing.T) {
 			not load FROM/home/f`
 		for row := range strings.Lines(strings.NewReplacer("FROM", from, "TO", to).Replace(rows)) {
 			want, command, _ := strings.Cut(strings.TrimSpace(row), " ")
-			verdict(t, command, want == "may", localUser{&s.site, bob}.command(t.Context(), command))
+			verdict(t, command, want == "may", s.user(bob).command(t.Context(), command))
 		}
-		says(t, fmt.Sprint(localUser{&s.site, bob}.command(t.Context(), "snapshot rm "+to+"-root")), "somebody else")
+		says(t, fmt.Sprint(s.user(bob).command(t.Context(), "snapshot rm "+to+"-root")), "somebody else")
 		for _, name := range []string{"-2", "-6/own", "-6/home/f", "-6/drop/f", "-6/work/g"} {
 			if _, err := s.sdk.Stat(t.Context(), to+name, client.StatOptions{}); !errors.Is(err, errs.NotFound) {
 				t.Errorf("Bob has got %s: %v", to+name, err)

@@ -179,7 +179,7 @@ func (s *modeSite) byCommand(t *testing.T, uid int) wayIn {
 	t.Helper()
 	way := wayIn{}
 	for op, command := range map[string]string{"read": "cat", "list": "ls", "put": "put -", "mkdir": "mkdir -p", "remove": "rm", "rename": "mv"} {
-		way[op] = func(p, to string) error { return localUser{&s.site, uid}.command(t.Context(), command+" "+p+" "+to) }
+		way[op] = func(p, to string) error { return s.user(uid).command(t.Context(), command+" "+p+" "+to) }
 	}
 	return way
 }
@@ -284,7 +284,7 @@ func (s *modeSite) byWebHDFS(t *testing.T, uid int) wayIn {
 func (s *modeSite) byConsole(t *testing.T, uid int) wayIn {
 	t.Helper()
 	return wayIn{"list": func(p, _ string) error {
-		return localUser{&s.site, uid}.request(t.Context(), s.Masters()[0], "GET", "/api/v1/ls?path="+p)
+		return s.user(uid).request(t.Context(), s.Masters()[0].Address("http"), "GET", "/api/v1/ls?path="+p)
 	}}
 }
 

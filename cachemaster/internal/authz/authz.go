@@ -58,6 +58,7 @@ type Caller struct {
 	// Anonymous is true for a caller without an identity in a cluster that admits those.
 	// Rights are then those of Caller.User.
 	Anonymous bool
+	ranSudo   bool // see security.Transport.RanSudo
 	// Target is what the call is about, for the audit log. A handler sets it if the request does
 	// not say so itself.
 	Target string
@@ -112,8 +113,8 @@ func (a *Authorizer) identify(ctx context.Context) (*Caller, error) {
 		if a.security.Required() {
 			return c, forbidden("the caller has neither a certificate nor a token").WithHint("put one into security.dir")
 		}
-		c.Anonymous, c.Rights = true, c.User.Rights()
-		return c, nil
+		c.Anonymous, c.Rights, c.ranSudo = true, c.User.Rights(), a.security.RanSudo(c.User.Account)
+		return c, c.User.Admit()
 	}
 	c.Rights.Account, c.Maker = c.Account, nil
 	return c, nil

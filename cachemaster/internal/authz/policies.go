@@ -102,7 +102,7 @@ func policies() map[string]policy {
 		api.NoticeService_AwaitFollowers_FullMethodName: masters,
 		api.NoticeService_PostEvents_FullMethodName:     masters,
 
-		api.RulesService_ChangeRule_FullMethodName: {needs: atPath(access.Admin), audited: true},
+		api.RulesService_ChangeRule_FullMethodName: {needs: setsRule, audited: true},
 		api.RulesService_ListRules_FullMethodName:  anyone,
 		api.RulesService_RulesAt_FullMethodName:    {needs: seesPath},
 
@@ -214,6 +214,13 @@ type (
 )
 
 func administers(c *Caller, _ any) error { return c.Rights.Check(access.Admin, "/") }
+
+func setsRule(c *Caller, request any) error {
+	if c.ranSudo {
+		return nil
+	}
+	return atPath(access.Admin)(c, request)
+}
 
 func usesTrees(c *Caller, _ any) error {
 	if c.ActsAsWorker() || c.Rights.MaySomewhere(access.Read) {

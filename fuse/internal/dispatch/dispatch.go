@@ -50,7 +50,9 @@ func (d *dispatcher) Lookup(cancel <-chan struct{}, in *gofuse.InHeader, name st
 }
 
 func (d *dispatcher) GetAttr(cancel <-chan struct{}, in *gofuse.GetAttrIn, out *gofuse.AttrOut) gofuse.Status {
-	return d.kindOf(in.NodeId).GetAttr(cancel, in, out)
+	status := d.kindOf(in.NodeId).GetAttr(cancel, in, out)
+	d.Look.Restrict(in.NodeId, &out.Attr)
+	return status
 }
 
 func (d *dispatcher) Readlink(cancel <-chan struct{}, in *gofuse.InHeader) ([]byte, gofuse.Status) {
@@ -90,7 +92,9 @@ func (*dispatcher) FsyncDir(<-chan struct{}, *gofuse.FsyncIn) gofuse.Status { re
 func (d *dispatcher) ReleaseDir(in *gofuse.ReleaseIn) { d.Dirs.Release(in.Fh) }
 
 func (d *dispatcher) SetAttr(cancel <-chan struct{}, in *gofuse.SetAttrIn, out *gofuse.AttrOut) gofuse.Status {
-	return d.changerOf(in.NodeId).SetAttr(cancel, in, out)
+	status := d.changerOf(in.NodeId).SetAttr(cancel, in, out)
+	d.Look.Restrict(in.NodeId, &out.Attr)
+	return status
 }
 
 func (d *dispatcher) Create(cancel <-chan struct{}, in *gofuse.CreateIn, name string, out *gofuse.CreateOut) gofuse.Status {

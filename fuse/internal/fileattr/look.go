@@ -37,6 +37,17 @@ type Look struct {
 	UIDSet, GIDSet, FileModeSet, DirModeSet bool
 	Writes                                  bool // the mount is not read-only
 	ACLs                                    bool // the kernel enforces them
+	// PrivateTo, unless it is 0, is the only user beside root who may enter the mount.
+	PrivateTo uint32
+}
+
+// Restrict applies PrivateTo to the attributes of a node. FUSE admits either one user or all, so such a
+// mount admits all, and its root shows as that user's directory that is closed to others. The kernel
+// checks that for every path, also where it answers from its caches.
+func (l *Look) Restrict(node uint64, a *gofuse.Attr) {
+	if node == gofuse.FUSE_ROOT_ID && l.PrivateTo != 0 {
+		a.Uid, a.Mode = l.PrivateTo, a.Mode&^0o077
+	}
 }
 
 // mode returns that of a file or directory, with the type bits.

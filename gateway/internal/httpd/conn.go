@@ -13,7 +13,6 @@ import (
 	"golang.org/x/sys/unix"
 
 	"millrace/internal/access"
-	"millrace/internal/peercred"
 	"millrace/internal/security"
 )
 
@@ -44,8 +43,7 @@ func (l listener) Accept() (net.Conn, error) {
 		return nil, errors.Join(err, c.Close())
 	}
 	plain := &conn{TCPConn: tcp, raw: raw, deadline: stallDeadline{stall: l.stall}}
-	plain.user = sync.OnceValues(func() (int, bool) { return peercred.Local(tcp) })
-	plain.account = sync.OnceValue(func() *access.Account { return l.through.AccountOf(tcp) })
+	plain.user = sync.OnceValue(func() access.LocalUser { return l.through.UserOf(tcp) })
 	if !l.through.On() {
 		return plain, nil
 	}
@@ -100,20 +98,12 @@ func PeerOf(ctx context.Context) security.Caller {
 	}
 }
 
-// UserOf returns the user of this host who has made a request's connection, as peercred.Local does.
-func UserOf(ctx context.Context) (uid int, local bool) {
+// UserOf is security.Transport.UserOf for a request's connection.
+func UserOf(ctx context.Context) access.LocalUser {
 	if c := socketOf(ctx); c != nil {
 		return c.user()
 	}
-	return peercred.Unknown, false
-}
-
-// AccountOf is security.Transport.AccountOf for a request's connection.
-func AccountOf(ctx context.Context) *access.Account {
-	if c := socketOf(ctx); c != nil {
-		return c.account()
-	}
-	return nil
+	return access.LocalUser{}
 }
 
 // socketOf returns the TCP connection of a request; nil if it has none.
@@ -175,9 +165,8 @@ type conn struct {
 	deadline stallDeadline
 	// more says that lent bytes follow what is written, so that the kernel waits for them
 	// before it sends a packet that is not full.
-	more    bool
-	user    func() (uid int, local bool) // asks the kernel once
-	account func() *access.Account
+	more bool
+	user func() access.LocalUser // asks the kernel once
 }
 
 // connKey is the context key of a request's connection.

@@ -43,21 +43,22 @@ def test_other_users_are_not_served(tmp_path: Path) -> None:
     source = tmp_path / "source"
     source.mkdir()
     code = """
-import json, os, socket, sys, millrace
+import http.client, json, os, sys, millrace
 fs = millrace.local(sys.argv[1], directory=sys.argv[2], idle_exit="2s", size="1GiB")
 fs.ls("/")  # its connection keeps the cache running
 roles = json.loads((fs.data_dir / "addresses.json").read_text())
-ports = [a.split(":") for r in roles.values() for a in r.values() if not a.startswith("/")]
-assert len(ports) > 5, roles
-os.seteuid(65534)
-for host, port in ports:
-    with socket.socket() as s:
-        s.connect((host.encode(), int(port)))
-        try:
-            s.sendall(b"GET /healthz HTTP/1.0\\r\\n\\r\\n")
-            assert s.recv(1) == b"", port
-        except ConnectionError:
-            pass
+pages = [
+    (roles["master-0"]["http"], "/api/v1/ls?path=/"),
+    (roles["gateway-0"]["webhdfs"], "/webhdfs/v1/?op=LISTSTATUS"),
+    (roles["gateway-0"]["s3"], "/"),
+]
+for uid, status in [(0, 200), (65534, 403)]:
+    os.seteuid(uid)
+    for address, page in pages:
+        server = http.client.HTTPConnection(address)
+        server.request("GET", page)
+        assert server.getresponse().status == status, (uid, page)
+os.seteuid(0)
 """
     python(code, f"file://{source}", str(tmp_path / "c"))
     log = tmp_path / "c" / "log"

@@ -237,6 +237,27 @@ def test_urls_find_the_cache(uri, cluster) -> None:
     assert "/out-s3" in millrace.connect().mounts()
 
 
+@pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
+def test_a_gateway_that_refuses_the_user_is_passed_over(uri, tmp_path, monkeypatch) -> None:
+    dial = _address.dial
+
+    def dial_the_host_as_a_stranger(path):
+        os.seteuid(0 if path else 65534)
+        try:
+            return dial(path)
+        finally:
+            os.seteuid(0)
+
+    fs = millrace.local(uri, directory="d")
+    os.link(Directory(fs.data_dir).socket, "host.sock")
+    tmp_path.chmod(0o755)
+    monkeypatch.setattr(_address, "dial", dial_the_host_as_a_stranger)
+    assert millrace.connect().read("/f") == b"one"
+    monkeypatch.setattr(millrace._discovery, "_private_client", lambda _: None)
+    with pytest.raises(PermissionError, match="read_uids"):
+        millrace.connect()
+
+
 def test_a_cache_without_a_record_is_taken_over(uri) -> None:
     """test/python does this with the release itself."""
     fs = millrace.local(uri, write="through")

@@ -22,7 +22,7 @@ def connect(socket: str | None = None, *, patience: float = 30.0) -> Client:
     try:
         client.pool.check()
         return client
-    except ConnectionRefusedError:
+    except ConnectionRefusedError, PermissionError:  # or the gateway is private to another user
         if named or not (private := _private_client(patience)):
             raise
     private.pool.check()
