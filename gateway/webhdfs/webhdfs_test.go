@@ -10,9 +10,12 @@ import (
 	"testing"
 
 	"millrace/client"
+	"millrace/gateway/judge"
 	"millrace/internal/access"
 	"millrace/internal/errs"
 	"millrace/internal/must"
+	"millrace/internal/security"
+	"millrace/internal/security/securitytest"
 )
 
 // The operations are tested in test/hadoop, against real clusters and with real clients.
@@ -32,9 +35,12 @@ func FuzzDelegationToken(f *testing.F) {
 	})
 }
 
+// No setting for the users of this host lets others write.
 func TestCallersOnOtherHostsOnlyRead(t *testing.T) {
+	cfg := security.DefaultConfig()
+	cfg.Mode, cfg.WriteUIDs = security.Off, []int{access.EveryUID}
 	c := &call{r: httptest.NewRequestWithContext(t.Context(), http.MethodPut, "/", nil)}
-	must.OK(t, callers{}.identify(t.Context(), c))
+	must.OK(t, callers{judge: judge.New(securitytest.Open(t, cfg, security.Gateway), nil)}.identify(t.Context(), c))
 	must.OK(t, c.who.check(access.Read, "/f"))
 	if err := c.who.check(access.Write, "/f"); !errors.Is(err, errs.Permission) {
 		t.Errorf("write: %v", err)

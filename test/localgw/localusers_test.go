@@ -98,21 +98,27 @@ func (u localUser) writeAtWorker(ctx context.Context, address string) error {
 	return failure(c.Write(ctx, head, nil, make([]byte, 4096)))
 }
 
-// speakRaft returns the master's refusal, if it sends one.
-func (u localUser) speakRaft(ctx context.Context, address string) error {
+// speakRaft returns what the master says to a peer who sends nothing but an opening. With certificates,
+// a master waits for the first byte.
+func (u localUser) speakRaft(ctx context.Context, address string, opening ...byte) error {
 	nc, err := u.dial(ctx, "tcp", address)
 	if err != nil {
 		return err
 	}
 	defer nc.Close()
-	if _, err := nc.Write([]byte{0}); err != nil { // with certificates, a master waits for the first byte
+	if len(opening) > 0 {
+		_, err = nc.Write(opening)
+	} else {
+		err = nc.(*net.TCPConn).CloseWrite()
+	}
+	if err != nil {
 		return err
 	}
-	_ = nc.(*net.TCPConn).CloseWrite() // the master may have closed it already
-	if said, _ := io.ReadAll(nc); strings.HasPrefix(string(said), "refused:") {
-		return errors.New(string(said))
+	said, err := io.ReadAll(nc)
+	if len(said) > 0 {
+		err = errors.New(string(said))
 	}
-	return nil
+	return err
 }
 
 func TestLocalUsersWithoutSecurity(t *testing.T) {

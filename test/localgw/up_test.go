@@ -101,7 +101,7 @@ func (s *upSite) attempts(t *testing.T) map[string]attempt {
 			case "master grpc":
 				call(api.WriteService_Committed_FullMethodName)
 			case "master raft":
-				add("connect", access.Admin, func(u localUser) error { return u.speakRaft(ctx, at) })
+				add("connect", access.Admin, func(u localUser) error { return u.speakRaft(ctx, at, 0) })
 			case "worker grpc":
 				call(api.WorkerService_Figures_FullMethodName)
 			case "worker data":
