@@ -97,6 +97,7 @@ func TestOutputOfAnOutageIsStoredAfterIt(t *testing.T) {
 	t.Parallel()
 	w := start(t, 1, 1, func(cfg *Config) {
 		roomForDrafts(cfg)
+		// For the outage alone: on a busy machine, a healthy upload can stall for as long.
 		cfg.Env = append(cfg.Env, "MILLRACE_WORKER_UPLOAD_STALL=1s")
 	}).bindBucket(t)
 	w.bucket.Put(t, "results", []byte("1\n"))
@@ -115,8 +116,10 @@ func TestOutputOfAnOutageIsStoredAfterIt(t *testing.T) {
 		f.o.Recover = true
 		all = append(all, draft(t, cl, f.path, f.o, []byte(f.text)))
 	}
-	must.OK(t, writeWhole(bounded(t), cl, "/probed", nil))
-	w.proxy.Inject(func(*http.Request, string) testenv.Fault { return testenv.Fault{Disconnect: true} })
+	// The worker's probe of the server passes, so that the commits themselves are cut off.
+	w.proxy.Inject(func(r *http.Request, _ string) testenv.Fault {
+		return testenv.Fault{Disconnect: !isProbe(r)}
+	})
 	wantFailure(t, all[0].Close(), client.ErrUnavailable, "/twice")
 	var closes errgroup.Group
 	for _, f := range all[1:] {
@@ -124,6 +127,7 @@ func TestOutputOfAnOutageIsStoredAfterIt(t *testing.T) {
 	}
 	wantError(t, closes.Wait(), client.ErrUnavailable)
 	w.Workers()[0].Kill()
+	w.Workers()[0].Setenv("MILLRACE_WORKER_UPLOAD_STALL=1m")
 	launch(t, w.Workers()[0])
 	w.bucket.Put(t, "taken", []byte("theirs"))
 	w.proxy.Inject(nil)
