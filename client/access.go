@@ -9,8 +9,8 @@ import (
 	"google.golang.org/grpc"
 
 	"millrace/api"
-	"millrace/client/internal/leader"
 	"millrace/internal/access"
+	"millrace/internal/leader"
 	"millrace/internal/security"
 )
 

@@ -10,9 +10,9 @@ import (
 
 	"millrace/api"
 	"millrace/api/wire"
-	"millrace/client/internal/leader"
 	"millrace/internal/attr"
 	"millrace/internal/errs"
+	"millrace/internal/leader"
 )
 
 type (

@@ -8,11 +8,11 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"millrace/client/internal/leader"
 	"millrace/client/internal/predict"
 	"millrace/client/internal/route"
 	"millrace/client/internal/shortcircuit"
 	"millrace/internal/errs"
+	"millrace/internal/leader"
 )
 
 // Client is a connection to a cluster. It is safe for concurrent use.

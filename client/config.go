@@ -6,9 +6,9 @@ import (
 	"strings"
 	"time"
 
-	"millrace/client/internal/leader"
 	"millrace/client/internal/route"
 	"millrace/internal/bounds"
+	"millrace/internal/leader"
 	"millrace/internal/security"
 	"millrace/internal/size"
 )

@@ -11,8 +11,8 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"millrace/api"
-	"millrace/client/internal/leader"
 	"millrace/internal/errs"
+	"millrace/internal/leader"
 	"millrace/internal/rpcerr"
 )
 

@@ -7,8 +7,8 @@ import (
 	"google.golang.org/grpc"
 
 	"millrace/api"
-	"millrace/client/internal/leader"
 	"millrace/internal/errs"
+	"millrace/internal/leader"
 )
 
 // EncodeProgress counts the bytes of the files at and below a path, by how they are kept.

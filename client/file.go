@@ -11,11 +11,11 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"millrace/block"
-	"millrace/client/internal/retry"
 	"millrace/client/internal/route"
 	"millrace/client/internal/shortcircuit"
 	"millrace/internal/access"
 	"millrace/internal/errs"
+	"millrace/internal/retry"
 	"millrace/internal/tracing"
 )
 

@@ -9,8 +9,8 @@ import (
 
 	"millrace/api"
 	"millrace/api/wire"
-	"millrace/client/internal/leader"
 	"millrace/internal/errs"
+	"millrace/internal/leader"
 	"millrace/internal/s3call"
 )
 

@@ -6,8 +6,8 @@ import (
 	"google.golang.org/grpc"
 
 	"millrace/api"
-	"millrace/client/internal/leader"
 	"millrace/internal/errs"
+	"millrace/internal/leader"
 )
 
 // GroupMember is a master of the group, or one that waits to be added.

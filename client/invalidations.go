@@ -12,8 +12,8 @@ import (
 	"google.golang.org/grpc"
 
 	"millrace/api"
-	"millrace/client/internal/leader"
-	"millrace/client/internal/retry"
+	"millrace/internal/leader"
+	"millrace/internal/retry"
 )
 
 const (

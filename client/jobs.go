@@ -9,8 +9,8 @@ import (
 	"google.golang.org/grpc"
 
 	"millrace/api"
-	"millrace/client/internal/leader"
 	"millrace/internal/errs"
+	"millrace/internal/leader"
 )
 
 // Job returns the state of a load job.

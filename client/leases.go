@@ -10,8 +10,8 @@ import (
 	"millrace/api"
 	"millrace/api/wire"
 	"millrace/client/internal/dirlease"
-	"millrace/client/internal/leader"
 	"millrace/internal/errs"
+	"millrace/internal/leader"
 	"millrace/internal/wait"
 )
 

@@ -6,9 +6,9 @@ import (
 	"maps"
 	"time"
 
-	"millrace/client/internal/retry"
 	"millrace/internal/errs"
 	"millrace/internal/objmeta"
+	"millrace/internal/retry"
 )
 
 // maxKeptMetadata is the size of the largest metadata that a client caches, in bytes.

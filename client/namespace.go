@@ -14,8 +14,8 @@ import (
 	"google.golang.org/grpc"
 
 	"millrace/api"
-	"millrace/client/internal/leader"
 	"millrace/internal/errs"
+	"millrace/internal/leader"
 	"millrace/internal/longcall"
 	"millrace/internal/ufskind"
 )

@@ -11,7 +11,7 @@ import (
 	"google.golang.org/grpc"
 
 	"millrace/api"
-	"millrace/client/internal/leader"
+	"millrace/internal/leader"
 )
 
 const (

@@ -6,8 +6,8 @@ import (
 	"google.golang.org/grpc"
 
 	"millrace/api"
-	"millrace/client/internal/leader"
 	"millrace/internal/errs"
+	"millrace/internal/leader"
 	"millrace/internal/longcall"
 )
 

@@ -8,8 +8,8 @@ import (
 	"google.golang.org/grpc"
 
 	"millrace/api"
-	"millrace/client/internal/leader"
 	"millrace/internal/errs"
+	"millrace/internal/leader"
 )
 
 // UFSChange is what SetUFS did.

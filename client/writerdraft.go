@@ -14,11 +14,11 @@ import (
 	"millrace/api"
 	"millrace/api/wire"
 	"millrace/block"
-	"millrace/client/internal/retry"
 	"millrace/client/internal/route"
 	"millrace/internal/access"
 	"millrace/internal/errs"
 	"millrace/internal/ledger"
+	"millrace/internal/retry"
 	"millrace/internal/wait"
 )
 

@@ -13,10 +13,10 @@ import (
 
 	"millrace/api"
 	"millrace/block"
-	"millrace/client/internal/retry"
 	"millrace/client/internal/writebuf"
 	"millrace/internal/errs"
 	"millrace/internal/ledger"
+	"millrace/internal/retry"
 )
 
 const (

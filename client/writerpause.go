@@ -6,9 +6,9 @@ import (
 	"time"
 
 	"millrace/api"
-	"millrace/client/internal/retry"
 	"millrace/internal/errs"
 	"millrace/internal/outage"
+	"millrace/internal/retry"
 )
 
 // boundTimeout is for how long a draft that cannot move waits for its worker while others are up.

@@ -9,9 +9,9 @@ import (
 
 	"millrace/api"
 	"millrace/block"
-	"millrace/client/internal/retry"
 	"millrace/client/internal/route"
 	"millrace/internal/errs"
+	"millrace/internal/retry"
 )
 
 // resume begins another attempt. If the cluster refuses that, or no worker has a disk for it, the draft is bound to the current one.

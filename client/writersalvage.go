@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"millrace/api"
-	"millrace/client/internal/retry"
+	"millrace/internal/retry"
 )
 
 // How a writer with WriteOptions.Recover leaves what it could not commit in its worker's recovery directory.

@@ -49,6 +49,7 @@ func rules() []rule {
 		{folder: "api", imports: []string{"block"}},
 		{folder: "block"},
 		{folder: "internal"},
+		{folder: "internal/leader", imports: []string{"api"}},
 		{folder: "internal/longcall", imports: []string{"api"}},
 		{folder: "internal/rpcconn", imports: []string{"api"}},
 		{folder: "internal/rpcerr", imports: []string{"api"}},

@@ -6,9 +6,9 @@ import (
 	"time"
 
 	"millrace/block"
-	"millrace/client/internal/retry"
 	"millrace/internal/errs"
 	"millrace/internal/objmeta"
+	"millrace/internal/retry"
 )
 
 // firstDescribeTimeout is how long an owner may take before the next one is asked. It doubles with

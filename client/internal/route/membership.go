@@ -10,8 +10,8 @@ import (
 
 	"millrace/api"
 	"millrace/block"
-	"millrace/client/internal/retry"
 	"millrace/internal/errs"
+	"millrace/internal/retry"
 )
 
 // member is what the masters say about a worker.

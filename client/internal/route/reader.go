@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"millrace/block"
-	"millrace/client/internal/retry"
 	"millrace/internal/errs"
+	"millrace/internal/retry"
 )
 
 // PieceSize is the most bytes that one request asks a worker for.

@@ -21,10 +21,10 @@ import (
 
 	"google.golang.org/grpc"
 
-	"millrace/client/internal/retry"
 	"millrace/internal/errs"
 	"millrace/internal/longcall"
 	"millrace/internal/outage"
+	"millrace/internal/retry"
 	"millrace/internal/rpcconn"
 	"millrace/internal/rpcerr"
 	"millrace/internal/security"
