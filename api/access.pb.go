@@ -726,6 +726,7 @@ type CreateTokenRequest struct {
 	Hash          string                 `protobuf:"bytes,2,opt,name=hash,proto3" json:"hash,omitempty"`                         // of a token
 	S3Secret      string                 `protobuf:"bytes,3,opt,name=s3_secret,json=s3Secret,proto3" json:"s3_secret,omitempty"` // or the secret half of a key pair
 	LifeMs        int64                  `protobuf:"varint,4,opt,name=life_ms,json=lifeMs,proto3" json:"life_ms,omitempty"`      // 0: until it is revoked
+	Join          string                 `protobuf:"bytes,5,opt,name=join,proto3" json:"join,omitempty"`                         // in place of a name: the role of the hosts that may join by it
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -788,6 +789,13 @@ func (x *CreateTokenRequest) GetLifeMs() int64 {
 	return 0
 }
 
+func (x *CreateTokenRequest) GetJoin() string {
+	if x != nil {
+		return x.Join
+	}
+	return ""
+}
+
 // Token describes a token or an S3 key pair, without its secret.
 type Token struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -796,6 +804,7 @@ type Token struct {
 	S3            bool                   `protobuf:"varint,3,opt,name=s3,proto3" json:"s3,omitempty"`
 	CreatedMs     int64                  `protobuf:"varint,4,opt,name=created_ms,json=createdMs,proto3" json:"created_ms,omitempty"`
 	ExpiresMs     int64                  `protobuf:"varint,5,opt,name=expires_ms,json=expiresMs,proto3" json:"expires_ms,omitempty"` // 0: never
+	Join          string                 `protobuf:"bytes,6,opt,name=join,proto3" json:"join,omitempty"`                             // as in CreateTokenRequest
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -863,6 +872,13 @@ func (x *Token) GetExpiresMs() int64 {
 		return x.ExpiresMs
 	}
 	return 0
+}
+
+func (x *Token) GetJoin() string {
+	if x != nil {
+		return x.Join
+	}
+	return ""
 }
 
 type RevokeTokenRequest struct {
@@ -1146,12 +1162,13 @@ const file_access_proto_rawDesc = "" +
 	"\rSetGrantReply\"\x13\n" +
 	"\x11ListGrantsRequest\"<\n" +
 	"\x0fListGrantsReply\x12)\n" +
-	"\x05names\x18\x01 \x03(\v2\x13.millrace.v2.RightsR\x05names\"r\n" +
+	"\x05names\x18\x01 \x03(\v2\x13.millrace.v2.RightsR\x05names\"\x86\x01\n" +
 	"\x12CreateTokenRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04hash\x18\x02 \x01(\tR\x04hash\x12\x1b\n" +
 	"\ts3_secret\x18\x03 \x01(\tR\bs3Secret\x12\x17\n" +
-	"\alife_ms\x18\x04 \x01(\x03R\x06lifeMs\"y\n" +
+	"\alife_ms\x18\x04 \x01(\x03R\x06lifeMs\x12\x12\n" +
+	"\x04join\x18\x05 \x01(\tR\x04join\"\x8d\x01\n" +
 	"\x05Token\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x0e\n" +
@@ -1159,7 +1176,8 @@ const file_access_proto_rawDesc = "" +
 	"\n" +
 	"created_ms\x18\x04 \x01(\x03R\tcreatedMs\x12\x1d\n" +
 	"\n" +
-	"expires_ms\x18\x05 \x01(\x03R\texpiresMs\"M\n" +
+	"expires_ms\x18\x05 \x01(\x03R\texpiresMs\x12\x12\n" +
+	"\x04join\x18\x06 \x01(\tR\x04join\"M\n" +
 	"\x12RevokeTokenRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12'\n" +
 	"\x0fidempotency_key\x18\x02 \x01(\tR\x0eidempotencyKey\"\x12\n" +

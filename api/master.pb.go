@@ -2230,6 +2230,7 @@ type Membership struct {
 	MountsVersion uint64                 `protobuf:"varint,4,opt,name=mounts_version,json=mountsVersion,proto3" json:"mounts_version,omitempty"`
 	Hot           []*HotBlock            `protobuf:"bytes,5,rep,name=hot,proto3" json:"hot,omitempty"`                                    // all of them
 	HotValidMs    int64                  `protobuf:"varint,6,opt,name=hot_valid_ms,json=hotValidMs,proto3" json:"hot_valid_ms,omitempty"` // after that none is, unless it was said again
+	Masters       []string               `protobuf:"bytes,7,rep,name=masters,proto3" json:"masters,omitempty"`                            // their gRPC addresses
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2304,6 +2305,13 @@ func (x *Membership) GetHotValidMs() int64 {
 		return x.HotValidMs
 	}
 	return 0
+}
+
+func (x *Membership) GetMasters() []string {
+	if x != nil {
+		return x.Masters
+	}
+	return nil
 }
 
 // HotBlock is a block that more than its owner serve: the first workers in the
@@ -3658,7 +3666,7 @@ const file_master_proto_rawDesc = "" +
 	"\x05mount\x18\x01 \x01(\fR\x05mount\x12*\n" +
 	"\x05names\x18\x02 \x03(\v2\x14.millrace.v2.LeftOutR\x05names\x12\x12\n" +
 	"\x04more\x18\x03 \x01(\bR\x04more\"\x0e\n" +
-	"\fWatchRequest\"\x86\x02\n" +
+	"\fWatchRequest\"\xa0\x02\n" +
 	"\n" +
 	"Membership\x12\x1d\n" +
 	"\n" +
@@ -3668,7 +3676,8 @@ const file_master_proto_rawDesc = "" +
 	"\x0emounts_version\x18\x04 \x01(\x04R\rmountsVersion\x12'\n" +
 	"\x03hot\x18\x05 \x03(\v2\x15.millrace.v2.HotBlockR\x03hot\x12 \n" +
 	"\fhot_valid_ms\x18\x06 \x01(\x03R\n" +
-	"hotValidMs\"S\n" +
+	"hotValidMs\x12\x18\n" +
+	"\amasters\x18\a \x03(\tR\amasters\"S\n" +
 	"\bHotBlock\x12\x17\n" +
 	"\afile_id\x18\x01 \x01(\fR\x06fileId\x12\x14\n" +
 	"\x05index\x18\x02 \x01(\rR\x05index\x12\x18\n" +

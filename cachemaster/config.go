@@ -25,6 +25,11 @@ type Config struct {
 	// for the first time. A master that is not in the list waits to be added. Empty: this master
 	// alone.
 	Voters []Voter `toml:"voter"`
+	// Join makes a master with an empty data directory wait to be added, whatever the voters are.
+	Join bool `toml:"join"`
+	// AuthorityDir holds the certificate authority by which this master admits hosts, as
+	// `millrace init` and `join --master` write it. Empty: hosts cannot join.
+	AuthorityDir string `toml:"authority_dir"`
 	// AdvertiseRaft is the address at which the other masters reach this one's
 	// raft_listen. Empty: that of raft_listen.
 	AdvertiseRaft string `toml:"advertise_raft"`

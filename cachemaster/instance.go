@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
 	"path/filepath"
 	"reflect"
 	"sync"
@@ -140,7 +141,11 @@ func (m *instance) stateChanged(old, next *fsm.State) {
 	if old.Notices.Last() != next.Notices.Last() {
 		m.posted.Notify()
 	}
-	if old.MountsVersion != next.MountsVersion || old.PlacementEpoch != next.PlacementEpoch || old.ClusterID != next.ClusterID {
+	regrouped := !maps.Equal(old.Masters, next.Masters)
+	if regrouped {
+		m.hosts.Changed.Notify()
+	}
+	if regrouped || old.MountsVersion != next.MountsVersion || old.PlacementEpoch != next.PlacementEpoch || old.ClusterID != next.ClusterID {
 		m.members.Changed.Notify()
 	}
 	m.jobs.StateChanged(old, next)

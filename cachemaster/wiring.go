@@ -20,6 +20,7 @@ import (
 	"millrace/cachemaster/internal/dirtimes"
 	"millrace/cachemaster/internal/group"
 	"millrace/cachemaster/internal/history"
+	"millrace/cachemaster/internal/hosts"
 	"millrace/cachemaster/internal/integrity"
 	"millrace/cachemaster/internal/invalidation"
 	"millrace/cachemaster/internal/members"
@@ -76,6 +77,7 @@ type parts struct {
 	snapshots     *snapshots.Service
 	mounts        *mounts.Service
 	rules         *rules.Service
+	hosts         *hosts.Service
 }
 
 // wireCluster makes the parts that know who belongs to the cluster.
@@ -119,7 +121,7 @@ func (m *instance) wireCluster() {
 	m.peers = group.NewPeers(deps.Security)
 	m.group = group.New(group.Deps{
 		Raft: m.raft, Node: m.node, Peers: m.peers, Members: m.members, Announcements: m.announcements,
-		Voters: voters, Seeds: deps.Masters, DataDir: deps.DataDir, Version: deps.Version, Security: deps.Security, Clock: m.clock, Log: m.log,
+		Voters: voters, Join: cfg.Join, Seeds: deps.Masters, DataDir: deps.DataDir, Version: deps.Version, Security: deps.Security, Clock: m.clock, Log: m.log,
 		OwnEvidence: m.history.Evidence, Journal: m.journal,
 		// These parts are made later.
 		OwnHealth:       func() *api.NativeHealth { return m.native.Health() },
@@ -196,6 +198,7 @@ func (m *instance) wireServices() {
 		Raft: m.raft, Answered: m.store.Answered, Namespace: m.ns, Members: m.members, Workers: m.workers,
 		Posted: m.posted, Log: m.log,
 	}
+	m.hosts = &hosts.Service{Raft: m.raft, AuthorityDir: cfg.AuthorityDir, Changed: await.NewBroadcast(), Stopping: m.raft.Stopping, Clock: m.clock}
 }
 
 // lockGuard keeps an under-store from changing the kind of its locks while it has some.
@@ -232,7 +235,7 @@ func (m *instance) serverDeps() rpc.Deps {
 	return rpc.Deps{
 		Raft: m.raft, Store: m.store, Namespace: m.ns, Editor: m.editor, Modes: m.modes, DirTimes: m.dirTimes,
 		Members: m.members, Workers: m.workers, Blocks: m.blocks, History: m.history, Counters: m.counters, Calls: m.calls,
-		Group: m.group, Integrity: m.integrity, Mounts: m.mounts, Rules: m.rules, Jobs: m.jobs, Invalidations: m.invalidations, Native: m.native, Snapshots: m.snapshots,
+		Hosts: m.hosts, Group: m.group, Integrity: m.integrity, Mounts: m.mounts, Rules: m.rules, Jobs: m.jobs, Invalidations: m.invalidations, Native: m.native, Snapshots: m.snapshots,
 		Access:         &authz.Service{Raft: m.raft, Leases: m.dirLeases, Security: m.deps.Security, Now: m.clock.Now},
 		WholeFileLimit: int64(m.cfg.WholeFileLimit), Security: m.deps.Security, Now: m.clock.Now,
 	}

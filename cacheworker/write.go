@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"path/filepath"
 	"slices"
 
@@ -28,6 +29,12 @@ import (
 
 // DraftsFolder is the name of the directory of drafts in a cache or data directory.
 const DraftsFolder = "drafts"
+
+// HasRecoveryFiles reports whether a cache or data directory holds files that could not be stored.
+func HasRecoveryFiles(dir string) bool {
+	names, _ := os.ReadDir(durable.RecoveryDirIn(filepath.Join(dir, DraftsFolder))) // what is not there has none
+	return len(names) > 0
+}
 
 const draftsShare = 10 // of the space, by default: one in so many
 

@@ -42,7 +42,8 @@ type Caller struct {
 type Token struct {
 	ID      string    `json:"id"` // of a key pair, its access key
 	Name    string    `json:"name"`
-	S3      bool      `json:"s3"` // it is a key pair
+	S3      bool      `json:"s3"`             // it is a key pair
+	Join    string    `json:"join,omitempty"` // of a join token, the role of the hosts that it admits
 	Created time.Time `json:"created"`
 	Expires time.Time `json:"expires,omitzero"`
 	// Secret is set by CreateToken alone, and cannot be had again.
@@ -154,7 +155,7 @@ func grantsOf(names ...*api.Rights) []Grant {
 }
 
 func tokenOf(t *api.Token) Token {
-	return Token{ID: t.GetId(), Name: t.GetName(), S3: t.GetS3(), Created: timeOrZero(t.GetCreatedMs()), Expires: timeOrZero(t.GetExpiresMs())}
+	return Token{ID: t.GetId(), Name: t.GetName(), S3: t.GetS3(), Join: t.GetJoin(), Created: timeOrZero(t.GetCreatedMs()), Expires: timeOrZero(t.GetExpiresMs())}
 }
 
 func securityOf(members []*api.MemberSecurity) (out []MemberSecurity) {

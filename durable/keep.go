@@ -12,7 +12,10 @@ const (
 )
 
 // RecoveryDir returns the directory of the drafts that are kept.
-func (s *Store) RecoveryDir() string { return filepath.Join(s.cfg.Dir, recoveryFolder) }
+func (s *Store) RecoveryDir() string { return RecoveryDirIn(s.cfg.Dir) }
+
+// RecoveryDirIn is Store.RecoveryDir for a Config.Dir.
+func RecoveryDirIn(dir string) string { return filepath.Join(dir, recoveryFolder) }
 
 // Rescue makes a draft of a small file that exists nowhere else. For that the capacity may be
 // exceeded by a sixteenth, since large files fill it just when the under-store is away.

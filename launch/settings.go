@@ -143,6 +143,9 @@ type FUSE struct {
 	// /debug/pprof.
 	HTTPListen string `toml:"http_listen"`
 
+	// MountPoint is where `millrace init` and `join` mount the namespace, at their next run. Empty: nowhere.
+	MountPoint string `toml:"mount_point"`
+
 	fuse.Config
 }
 

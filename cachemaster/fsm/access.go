@@ -55,6 +55,7 @@ type Token struct {
 	Name          string `json:"name"`
 	Hash          string `json:"hash,omitempty"`
 	S3Secret      string `json:"s3_secret,omitempty"`
+	Join          string `json:"join,omitempty"` // in place of a name: the role of the hosts that may join by it
 	CreatedMillis int64  `json:"created_ms"`
 	ExpiresMillis int64  `json:"expires_ms,omitempty"` // 0: never
 }

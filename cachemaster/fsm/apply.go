@@ -60,6 +60,7 @@ func tables() []table {
 		invalidationTable{},
 		ruleTable{},
 		accessTable{},
+		hostTable{},
 		dirTimeTable{},
 		historyTable{},
 		attributeTable{},

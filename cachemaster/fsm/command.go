@@ -55,6 +55,10 @@ type Command struct {
 	CreateToken *Token       `json:"create_token,omitempty"`
 	RevokeToken *RevokeToken `json:"revoke_token,omitempty"`
 
+	JoinHost   *JoinHost   `json:"join_host,omitempty"`
+	RemoveHost *RemoveHost `json:"remove_host,omitempty"`
+	PutSecret  *Secret     `json:"put_secret,omitempty"`
+
 	SetDirTimes *SetDirTimes `json:"set_dir_times,omitempty"`
 	BeginEpoch  *BeginEpoch  `json:"begin_epoch,omitempty"`
 

@@ -70,6 +70,7 @@ func features() []feature {
 		{featureWAL, "keeps the newest Raft entries in a write-ahead log"},
 		{"attribute-log", "keeps modes, owners and times in write-through buckets"},
 		{"growing-copies", "raises the number of replicas when hosts join"},
+		{"hosts", "keeps joined hosts, join tokens, the deny list and secrets"},
 	}
 }
 

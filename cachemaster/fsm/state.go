@@ -62,6 +62,8 @@ type Worker struct {
 	SmallestDirBytes int64 `json:"smallest_dir_bytes"`
 	// Draining says that it owns no blocks: it is to leave.
 	Draining bool `json:"draining,omitempty"`
+	// Host is the name of the joined host that runs it; empty if it was set up by hand.
+	Host string `json:"host,omitempty"`
 }
 
 // Master is a master of the group that has been heard of.
@@ -95,6 +97,7 @@ type State struct {
 	Rules     Rules               `json:"rules,omitzero"`
 	Schedules map[string]Schedule `json:"schedules,omitempty"`
 	Access    Access              `json:"access,omitzero"`
+	Hosts     Hosts               `json:"hosts,omitzero"`
 	History   History             `json:"history,omitzero"`
 
 	// Features are in use, the oldest record first.
@@ -117,6 +120,15 @@ func (s *State) clone() *State {
 
 func emptyState() *State {
 	return &State{Workers: map[string]Worker{}, Masters: map[string]Master{}, Jobs: map[string]Job{}}
+}
+
+// MasterAddresses returns the gRPC addresses of the masters, sorted.
+func (s *State) MasterAddresses() (all []string) {
+	for _, m := range s.Masters {
+		all = append(all, m.GRPC)
+	}
+	slices.Sort(all)
+	return all
 }
 
 // MountByID returns the mount with that ID.

@@ -1,9 +1,11 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"log/slog"
+	"os"
 	"slices"
 	"strings"
 	"time"
@@ -20,6 +22,7 @@ import (
 	"millrace/internal/size"
 	"millrace/internal/upgrade"
 	"millrace/launch"
+	"millrace/launch/host"
 )
 
 // app is what all commands share: the output, the settings, the log, and the connection to
@@ -31,6 +34,10 @@ type app struct {
 	args    []string // of the command line
 	process *upgrade.Process
 
+	configFile  string // empty: none
+	configData  []byte
+	foundConfig bool // the user did not name it
+
 	defaultMasters bool         // the user did not say where the masters are
 	log            *logging.Log // nil until something logs
 }
@@ -41,19 +48,9 @@ type bindings map[string]string
 // settings composes the configuration of a command: defaults, file,
 // environment, and the flags that bind names.
 func (a *app) settings(cmd *cobra.Command, bind bindings) (*launch.Settings, *config.Loaded, error) {
-	name, err := cmd.Flags().GetString("config")
+	src, err := a.sources(cmd)
 	if err != nil {
 		return nil, nil, err
-	}
-	if name == "" {
-		name = a.environ.Get("MILLRACE_CONFIG")
-	}
-	src := launch.Sources(a.environ)
-	if name != "" {
-		if src.Data, err = a.process.ReadConfig(name); err != nil {
-			return nil, nil, errs.Wrap(err, "read configuration", name)
-		}
-		src.File = name
 	}
 	src.Flags = map[string]config.Flag{}
 	enter := func(flag, path string) {
@@ -68,6 +65,29 @@ func (a *app) settings(cmd *cobra.Command, bind bindings) (*launch.Settings, *co
 		enter(flag, path)
 	}
 	return launch.Load(src)
+}
+
+// sources reads the configuration file: the one that the user names, or that of a joined host.
+func (a *app) sources(cmd *cobra.Command) (src config.Sources, err error) {
+	src = launch.Sources(a.environ)
+	src.File = cmp.Or(cmd.Flag("config").Value.String(), a.environ.Get("MILLRACE_CONFIG"))
+	// `up` is a cluster of its own, and other users have their own credentials for masters that they name.
+	root := os.Geteuid() == 0
+	apart := cmd.Name() == "up" || !root && (cmd.Flag("masters").Changed || a.environ.Get("MILLRACE_MASTERS") != "")
+	if _, err := os.Stat(host.ConfigFile); err == nil && src.File == "" && !apart {
+		src.File, a.foundConfig = host.ConfigFile, true
+	}
+	if src.File == "" {
+		return src, nil
+	}
+	if src.Data, err = a.process.ReadConfig(src.File); err != nil {
+		return src, errs.Wrap(err, "read configuration", src.File)
+	}
+	a.configFile, a.configData = src.File, src.Data
+	if a.foundConfig && !root {
+		err = host.ForUser(&src)
+	}
+	return src, err
 }
 
 // logger writes to stderr at the level and in the format of the settings.
@@ -122,7 +142,7 @@ func (a *app) dial(cmd *cobra.Command, toChange bool, args []*string) (*client.C
 		case toChange && leavesALink(*arg):
 			return nil, usagef("%q has \"..\" after a symbolic link: give the path without \"..\"", *arg)
 		case len(place.Masters) == 0:
-		case toChange && !a.defaultMasters && !slices.ContainsFunc(place.Masters, dialed):
+		case (toChange || a.foundConfig) && !a.defaultMasters && !slices.ContainsFunc(place.Masters, dialed):
 			return nil, usagef("%q is in a mount of the masters %s, but this command goes to %s; if that is the same cluster, give the path %q",
 				*arg, strings.Join(place.Masters, ","), strings.Join(s.Cluster.Masters, ","), place.Path)
 		case !mastersGiven:

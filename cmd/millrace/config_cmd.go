@@ -100,8 +100,8 @@ const defaultFileHead = `# The configuration of Millrace: one file for all roles
 # own sections. This one lists every key with its default: first the common
 # settings, then the advanced ones, which rarely need to change.
 #
-# Your own file needs only the keys that you change. Millrace does not look for
-# one: name it with --config or MILLRACE_CONFIG. Check it with
+# Your own file needs only the keys that you change. Name it with --config or
+# MILLRACE_CONFIG, unless "millrace init" or "join" has written it. Check it with
 # "millrace config check FILE".
 #
 # Keys have their full names here, such as worker.listen. You can also write

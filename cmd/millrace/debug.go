@@ -81,7 +81,7 @@ func (r *bugReport) write(cmd *cobra.Command, to io.Writer) error {
 		// The mistakes may quote a secret that was put into the file, so they stay out of the archive.
 		return fmt.Errorf("%w\ncorrect the configuration, or leave it out and use --masters and --data-dir", err)
 	}
-	r.config = cmp.Or(cmd.Flag("config").Value.String(), r.app.environ.Get("MILLRACE_CONFIG"))
+	r.config = r.app.configFile
 	var insecure error
 	if v.through, insecure = s.ToolSecurity(slog.New(slog.DiscardHandler)); insecure == nil {
 		v.find(ctx, s, loaded.Origin("cluster.masters") != "")

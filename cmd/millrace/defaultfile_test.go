@@ -70,11 +70,11 @@ func TestSamplePinsNoDefault(t *testing.T) {
 			t.Errorf("it pins %s", k.Path)
 		}
 	}
-	guide, err := os.ReadFile(root + "/docs/operating.md")
+	guide, err := os.ReadFile(root + "/docs/by-hand.md")
 	must.OK(t, err)
 	_, keys, _ := strings.Cut(string(sample), "\n\n")
 	if !strings.Contains(strings.ReplaceAll(string(guide), "\n    ", "\n"), keys) {
-		t.Error("docs/operating.md has another file")
+		t.Error("docs/by-hand.md has another file")
 	}
 }
 

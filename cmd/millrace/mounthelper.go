@@ -24,6 +24,14 @@ const remountHelper = "mount.fuse.millrace"
 // defaultMasterPort is that of a master whose address names none.
 const defaultMasterPort = "7760"
 
+// withMasterPort returns an address with a port.
+func withMasterPort(address string) string {
+	if _, _, err := net.SplitHostPort(address); err != nil {
+		return net.JoinHostPort(strings.Trim(address, "[]"), defaultMasterPort)
+	}
+	return address
+}
+
 // systemDataDir is for mounts at boot time, when HOME is not set, unless they name another.
 const systemDataDir = "/var/lib/millrace/mount"
 
@@ -214,9 +222,7 @@ func parseMountSource(source string) (masters, root string, err error) {
 		if m == "" {
 			return "", "", fmt.Errorf("source %q: an empty master", source)
 		}
-		if _, _, err := net.SplitHostPort(m); err != nil {
-			list[i] = net.JoinHostPort(strings.Trim(m, "[]"), defaultMasterPort)
-		}
+		list[i] = withMasterPort(m)
 		if _, _, err := net.SplitHostPort(list[i]); err != nil {
 			return "", "", fmt.Errorf("source %q: %q is not HOST or HOST:PORT", source, m)
 		}

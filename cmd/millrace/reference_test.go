@@ -98,8 +98,8 @@ func describeFlags(p *reference.Page, flags *pflag.FlagSet) {
 func describeKeys(t *testing.T, p *reference.Page) {
 	t.Helper()
 	p.Text("# Configuration keys",
-		"One TOML file serves all roles. Name it with `--config` or `MILLRACE_CONFIG`, and give it only the keys that you change: "+
-			"[`etc/millrace.toml`](../../etc/millrace.toml) is a sample for three hosts. `millrace config check FILE` validates it.",
+		"One TOML file serves all roles. Name it with `--config` or `MILLRACE_CONFIG`, unless `init` or `join` has written it, and give it only the keys that you change: "+
+			"[`etc/millrace.toml`](../../etc/millrace.toml) is a sample for three hosts that are set up by hand. `millrace config check FILE` validates it.",
 		"Each key is also an environment variable, such as `MILLRACE_WORKER_LISTEN` for `worker.listen`. Flags override the environment, "+
 			"which overrides the file. `millrace config show` prints the effective values.")
 	var rows [][]string

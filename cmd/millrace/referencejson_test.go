@@ -18,6 +18,7 @@ import (
 	"millrace/gateway/document"
 	"millrace/gateway/health"
 	"millrace/internal/testenv/reference"
+	"millrace/launch/host"
 )
 
 // jsonOutput is what some commands print with -o json.
@@ -67,6 +68,7 @@ func jsonOutputs() []jsonOutput {
 		{"masters restore, masters recover", one, cachemaster.Salvage{}},
 		{"access ls", array, client.Grant{}},
 		{"access whoami", one, client.Caller{}},
+		{"hosts ls", array, host.Member{}},
 		{"tokens create", one, client.Token{}},
 		{"tokens ls", array, client.Token{}},
 		{"certs show", array, certificateJSON{}},

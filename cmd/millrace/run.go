@@ -90,7 +90,7 @@ func newRootCommand(a *app) *cobra.Command {
 	root.SetErr(a.stderr)
 	root.SetFlagErrorFunc(func(_ *cobra.Command, err error) error { return usageError{err} })
 	f := root.PersistentFlags()
-	f.String("config", "", "configuration `FILE` (MILLRACE_CONFIG)")
+	f.String("config", "", "configuration `FILE` (MILLRACE_CONFIG; default: that of init or join)")
 	f.String("masters", "", "gRPC addresses of the masters, `HOST:PORT[,...]` (MILLRACE_MASTERS; default 127.0.0.1:7760)")
 	f.String("log-level", "", "log `LEVEL`: debug, info, warn or error")
 	f.String("log-format", "", "log `FORMAT`: text or json")
@@ -101,15 +101,15 @@ func newRootCommand(a *app) *cobra.Command {
 			root.AddCommand(c)
 		}
 	}
-	group("Get started", newUpCommand(a), newUFSCommand(a), newMountCommand(a), newUmountCommand(), newStatusCommand(a))
+	group("Get started", newUpCommand(a), newInitCommand(a), newJoinCommand(a), newUFSCommand(a), newMountCommand(a), newUmountCommand(), newStatusCommand(a))
 	group("Read and change files", newLsCommand(a), newStatCommand(a), newDuCommand(a), newCatCommand(a), newGetCommand(a),
 		newPutCommand(a), newMkdirCommand(a), newMvCommand(a), newRmCommand(a), newLocksCommand(a))
 	group("Control the cache", append([]*cobra.Command{newLoadCommand(a), newJobsCommand(a), newFreeCommand(a), newSyncCommand(a)}, newRuleCommands(a)...)...)
 	group("Keep data safe", newFlushCommand(a), newPendingCommand(a), newRecoveryCommand(a), newSnapshotCommand(a), newCloneCommand(a),
 		newCopyCommand(a), newFsckCommand(a), newEncodeCommand(a))
-	group("Run a cluster", newMasterCommand(a), newWorkerCommand(a), newGatewayCommand(a), newCSICommand(a), newMastersCommand(a),
-		newWorkersCommand(a), newRemountCommand(a), newConfigCommand(a))
-	group("Control access", newCertsCommand(a), newAccessCommand(a), newTokensCommand(a))
+	group("Run a cluster", newMasterCommand(a), newWorkerCommand(a), newGatewayCommand(a), newCSICommand(a), newAgentCommand(a),
+		newHostsCommand(a), newMastersCommand(a), newWorkersCommand(a), newLeaveCommand(a), newRemountCommand(a), newConfigCommand(a))
+	group("Control access", newCertsCommand(a), newAccessCommand(a), newTokensCommand(a), newSecretsCommand(a))
 	group("Find a problem", newDoctorCommand(a), newTopCommand(a), newTraceCommand(a), newLogLevelCommand(a), newDebugCommand(a))
 	const about = "About this program"
 	group(about, newVersionCommand(a), newManualsCommand())

@@ -65,8 +65,10 @@ func listTokens(ctx context.Context, out *printer, cl *client.Client, _ []string
 		kind := "token"
 		if token.S3 {
 			kind = "s3"
+		} else if token.Join != "" {
+			kind = "join"
 		}
-		t.row(token.ID, token.Name, kind, timeText(token.Created), timeText(token.Expires))
+		t.row(token.ID, token.Name+token.Join, kind, timeText(token.Created), timeText(token.Expires))
 	}
 	return t.flush()
 }

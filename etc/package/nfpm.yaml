@@ -21,7 +21,7 @@ contents:
   - {src: "${STAGE}/fish", dst: /usr/share/fish/vendor_completions.d/millrace.fish, expand: true}
   - {src: "${STAGE}/zsh", dst: /usr/share/zsh/vendor-completions/_millrace, expand: true, packager: deb}
   - {src: "${STAGE}/zsh", dst: /usr/share/zsh/site-functions/_millrace, expand: true, packager: rpm}
-  - {src: etc/package/millrace@.service, dst: /usr/lib/systemd/system/}
+  - {src: launch/host/millrace@.service, dst: /usr/lib/systemd/system/}
   - {dst: /usr/share/millrace, type: dir}
   - {src: etc/package/mnt-data.mount, dst: /usr/share/millrace/}
   - {src: etc/millrace.toml, dst: /usr/share/millrace/}

@@ -37,7 +37,7 @@ const (
 
 // token matches a token or the secret of an S3 key, also where a message has cut it short.
 // Users paste them in place of names, IDs and paths.
-var token = regexp.MustCompile(`(?i)millrace_[0-9a-f]{11,}`)
+var token = regexp.MustCompile(`(?i)millrace_(?:join_[0-9a-f_]*|[0-9a-f]{11,})`)
 
 // Event is one line. It never holds a secret.
 type Event struct {

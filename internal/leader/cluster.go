@@ -47,6 +47,9 @@ func (m *Masters) streamMembership(ctx context.Context, cc *grpc.ClientConn, eac
 		if err != nil {
 			return err
 		}
+		for _, addr := range msg.GetMasters() {
+			m.learn(addr)
+		}
 		each(msg)
 	}
 }

@@ -34,7 +34,7 @@ var (
 	secretName = regexp.MustCompile(`(?i)secret|token(?:_|$)|passw|credential|_key$|_key_id$|_headers$|connection_string`)
 	placeName  = regexp.MustCompile(`(?i)_(file|dir|directory|path|uri|env)$`)
 
-	wholeSecret = regexp.MustCompile(`millrace_[0-9a-f]{64}|\b(?:AKIA|ASIA)[0-9A-Z]{16}\b|` +
+	wholeSecret = regexp.MustCompile(`millrace_(?:join_[0-9a-f]{64}_)?[0-9a-f]{64}|\b(?:AKIA|ASIA)[0-9A-Z]{16}\b|` +
 		`-----BEGIN [A-Z ]*PRIVATE KEY-----[^"]*?-----END [A-Z ]*PRIVATE KEY-----`)
 	signature   = regexp.MustCompile(Signature)
 	urlUser     = regexp.MustCompile(`://[^\s"\\/]+@`)

@@ -26,6 +26,7 @@ const (
 type Caller struct {
 	// Identity is that of its certificate, if it has a valid one.
 	Identity Identity
+	Key      string // the Fingerprint of that certificate's key
 	From     string // its address
 	TLS      bool
 	// User says what a caller without an identity may do, where security is not required.
@@ -129,6 +130,8 @@ func (t Transport) handshake(tcp *net.TCPConn, m *material, c Caller) (net.Conn,
 		var err error
 		if c.Identity, err = m.verify(chain, AnyRole); err != nil {
 			c.Refused = refusal(err)
+		} else {
+			c.Key = Fingerprint(chain[0].RawSubjectPublicKeyInfo)
 		}
 	}
 	t.s.conns.add(tcp, tracked{by: m, chain: chain, refused: c.Refused != nil})

@@ -2,8 +2,6 @@ package security
 
 import (
 	"crypto"
-	"crypto/ecdsa"
-	"crypto/elliptic"
 	"crypto/rand"
 	"crypto/tls"
 	"crypto/x509"
@@ -70,28 +68,37 @@ func OpenAuthority(dir string) (*Authority, error) {
 // and has it trust the authority. hosts are further names and addresses beside those of
 // loopback, for programs such as curl that compare them.
 func (a *Authority) Issue(dir string, role Role, name string, life time.Duration, hosts ...string) error {
-	id := Identity{Cluster: a.certificate.URIs[0].Host, Role: role, Name: name}
-	if err := id.check(); err != nil {
+	c, err := a.template(role, name, hosts)
+	if err != nil {
 		return err
 	}
 	if !absent(filepath.Join(dir, AuthorityKeyFile)) {
 		return fmt.Errorf("%s holds the key of an authority, which must stay apart: choose another directory", dir)
 	}
+	if !absent(filepath.Join(dir, HostKeyFile)) {
+		return fmt.Errorf("%s holds the certificates of a joined host, which renew themselves: choose another directory", dir)
+	}
+	if err := a.sign(filepath.Join(dir, string(role)), c, life); err != nil {
+		return err
+	}
+	return a.Trust(dir) // last, since it switches security on
+}
+
+// template returns what a certificate says.
+func (a *Authority) template(role Role, name string, hosts []string) (*x509.Certificate, error) {
+	id := Identity{Cluster: a.certificate.URIs[0].Host, Role: role, Name: name}
 	c := &x509.Certificate{
 		Subject: pkix.Name{CommonName: id.String()}, URIs: []*url.URL{id.URI()},
 		KeyUsage: x509.KeyUsageDigitalSignature, ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth, x509.ExtKeyUsageServerAuth},
 	}
-	for _, h := range append([]string{"localhost", "127.0.0.1", "::1"}, hosts...) {
+	for _, h := range slices.Compact(slices.Sorted(slices.Values(append([]string{"localhost", "127.0.0.1", "::1"}, hosts...)))) {
 		if ip := net.ParseIP(h); ip != nil {
 			c.IPAddresses = append(c.IPAddresses, ip)
 		} else {
 			c.DNSNames = append(c.DNSNames, h)
 		}
 	}
-	if err := a.sign(filepath.Join(dir, string(role)), c, life); err != nil {
-		return err
-	}
-	return a.Trust(dir) // last, since it switches security on
+	return c, id.check()
 }
 
 // Trust adds the authority to those in a directory's AuthorityFile.
@@ -111,26 +118,24 @@ func (a *Authority) Trust(dir string) error {
 // sign makes a key and its certificate, as base.key and base.crt. An authority that has no
 // key yet signs with the new one.
 func (a *Authority) sign(base string, c *x509.Certificate, life time.Duration) error {
-	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
+	key, err := newKey(base + ".key")
 	if err != nil {
 		return err
 	}
 	if a.key == nil {
 		a.key = key
 	}
-	c.NotBefore, c.NotAfter, c.BasicConstraintsValid = time.Now().Add(-backdated), time.Now().Add(life), true
-	certificate, err := x509.CreateCertificate(rand.Reader, c, a.certificate, key.Public(), a.key)
+	certificate, err := a.certify(c, key.Public(), life)
 	if err != nil {
-		return err
-	}
-	secret, err := x509.MarshalPKCS8PrivateKey(key)
-	if err != nil {
-		return err
-	}
-	if err := writePEM(base+".key", 0o600, "PRIVATE KEY", secret); err != nil {
 		return err
 	}
 	return writePEM(base+".crt", 0o644, "CERTIFICATE", certificate)
+}
+
+// certify returns the certificate of a public key, in DER.
+func (a *Authority) certify(c *x509.Certificate, key crypto.PublicKey, life time.Duration) ([]byte, error) {
+	c.NotBefore, c.NotAfter, c.BasicConstraintsValid = time.Now().Add(-backdated), time.Now().Add(life), true
+	return x509.CreateCertificate(rand.Reader, c, a.certificate, key, a.key)
 }
 
 func writePEM(file string, mode fs.FileMode, kind string, blocks ...[]byte) error {

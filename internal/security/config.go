@@ -41,7 +41,7 @@ type Config struct {
 	// without a restart.
 	ReloadInterval size.Duration `toml:"reload_interval"`
 	// LocalUsers say under which names users of this host are authorized on Unix sockets:
-	// "USER=NAME" or "UID=NAME". Others have what is granted to "everyone".
+	// "USER=NAME", "UID=NAME", or "*=NAME" for the rest. Others have what is granted to "everyone".
 	LocalUsers []string `toml:"local_users"`
 	// AdminUIDs are the numeric IDs of the users of this host, beside root and the server's
 	// own, who may administer without a certificate: bind under-stores, set rules, take

@@ -30,6 +30,7 @@ type material struct {
 	authorities []*x509.Certificate
 	roots       *x509.CertPool
 	cluster     string // "": any of these authorities
+	denied      string // the content of DeniedFile
 	// A process has a certificate, a token, or neither.
 	certificate *tls.Certificate
 	chain       []*x509.Certificate
@@ -73,6 +74,11 @@ func readMaterial(cfg *Config, role Role) (m *material, err error) {
 		return nil, err
 	}
 	m.roots = poolOf(m.authorities)
+	denied, err := os.ReadFile(filepath.Join(cfg.Dir, DeniedFile))
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return nil, err
+	}
+	m.denied = string(denied)
 	if cfg.TokenFile != "" && !role.isMember() {
 		return m, m.readToken(cfg.TokenFile)
 	}
@@ -103,7 +109,14 @@ func (m *material) readToken(file string) error {
 }
 
 func (m *material) readPair(base string, role Role) error {
-	pair, err := tls.LoadX509KeyPair(base+".crt", base+".key")
+	key := filepath.Join(filepath.Dir(base), HostKeyFile)
+	if absent(key) {
+		key = base + ".key"
+	}
+	pair, err := tls.LoadX509KeyPair(base+".crt", key)
+	if errors.Is(err, fs.ErrPermission) && filepath.Base(key) == HostKeyFile {
+		return fmt.Errorf("%w; run this with sudo, or ask for a token (`millrace tokens create`) and save it as ~/.millrace/security/token", err)
+	}
 	if err == nil {
 		m.chain, err = x509.ParseCertificates(slices.Concat(pair.Certificate...))
 	}
@@ -117,7 +130,7 @@ func (m *material) readPair(base string, role Role) error {
 	if err != nil {
 		return fmt.Errorf("%s.crt: %w", base, err)
 	}
-	m.certificate, m.secretFile, m.cluster = &pair, base+".key", cmp.Or(m.cluster, m.self.Cluster)
+	m.certificate, m.secretFile, m.cluster = &pair, key, cmp.Or(m.cluster, m.self.Cluster)
 	return nil
 }
 
@@ -157,5 +170,5 @@ func (m *material) same(o *material) bool {
 	if m == nil || o == nil {
 		return m == o
 	}
-	return m.token == o.token && m.roots.Equal(o.roots) && slices.EqualFunc(m.chain, o.chain, (*x509.Certificate).Equal)
+	return m.token == o.token && m.denied == o.denied && m.roots.Equal(o.roots) && slices.EqualFunc(m.chain, o.chain, (*x509.Certificate).Equal)
 }

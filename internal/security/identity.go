@@ -96,13 +96,15 @@ func (m *material) verify(chain []*x509.Certificate, want Role) (Identity, error
 	var wrong string
 	switch _, err := leaf.Verify(o); {
 	case now.After(leaf.NotAfter):
-		wrong = "expired at " + leaf.NotAfter.Format(time.RFC3339) + "; issue a new one"
+		wrong = "expired at " + leaf.NotAfter.Format(time.RFC3339) + "; issue a new one, or on a joined host run `millrace join` again with a new token, which keeps its data"
 	case now.Before(leaf.NotBefore):
 		wrong = "is not valid before " + leaf.NotBefore.Format(time.RFC3339) + "; compare the clocks"
 	case errors.As(err, &x509.UnknownAuthorityError{}):
 		wrong = fmt.Sprintf("is signed by the unknown authority %.100q; both sides need it in their %s", leaf.Issuer.CommonName, AuthorityFile)
 	case err != nil:
 		wrong = "cannot be used: " + err.Error()
+	case strings.Contains(m.denied, Fingerprint(leaf.RawSubjectPublicKeyInfo)):
+		wrong = "is of a host that was removed from the cluster"
 	case m.cluster != "" && id.Cluster != m.cluster:
 		wrong = "is of the cluster " + id.Cluster + ", not " + m.cluster
 	default:

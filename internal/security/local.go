@@ -1,6 +1,7 @@
 package security
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -21,7 +22,9 @@ func (s *state) lookUpUsers() error {
 	s.users = make(map[int]string)
 	for _, entry := range s.cfg.LocalUsers {
 		who, name, _ := strings.Cut(entry, "=")
-		if u, err := user.Lookup(who); err == nil {
+		if who == "*" {
+			who = strconv.Itoa(access.EveryUID)
+		} else if u, err := user.Lookup(who); err == nil {
 			who = u.Uid
 		}
 		uid, err := strconv.Atoi(who)
@@ -36,10 +39,10 @@ func (s *state) lookUpUsers() error {
 // LocalName returns the name under which a user of this host is authorized; access.Everyone,
 // and false, if the user has no entry.
 func (t Transport) LocalName(uid int) (name string, ok bool) {
-	if t.s == nil || t.s.users[uid] == "" {
-		return access.Everyone, false
+	if t.s != nil {
+		name = cmp.Or(t.s.users[uid], t.s.users[access.EveryUID])
 	}
-	return t.s.users[uid], true
+	return cmp.Or(name, access.Everyone), name != ""
 }
 
 // CheckLocal refuses, while security is on, a path of this host that does not lead to a

@@ -10,21 +10,20 @@ import (
 	"regexp"
 )
 
-// The prefix lets scanners for leaked secrets find a token.
-var validToken = regexp.MustCompile(`^millrace_[0-9a-f]{64}$`)
+// tokenPrefix lets scanners for leaked secrets find a token.
+const tokenPrefix = "millrace_"
+
+var validToken = regexp.MustCompile(`^` + tokenPrefix + `[0-9a-f]{64}$`)
 
 // NewToken returns 256 random bits as a token.
 func NewToken() string {
 	var b [32]byte
 	_, _ = rand.Read(b[:]) // it never fails
-	return "millrace_" + hex.EncodeToString(b[:])
+	return tokenPrefix + hex.EncodeToString(b[:])
 }
 
 // HashToken returns what the masters keep of a token.
-func HashToken(token string) string {
-	sum := sha256.Sum256([]byte(token))
-	return hex.EncodeToString(sum[:])
-}
+func HashToken(token string) string { return Fingerprint([]byte(token)) }
 
 // S3SigningKey derives the key by which AWS Signature Version 4 signs requests to S3 on one
 // day, YYYYMMDD, in one region. The secret cannot be had back from it.

@@ -1,4 +1,4 @@
-// Package setup proves the section "Three hosts" of docs/operating.md: a test does
+// Package setup proves the section "Three hosts" of docs/operating.md, and of docs/by-hand.md: a test does
 // on three hosts, which are namespaces, what the section says, in its order and with
 // its own words, and then reads files on all of them.
 //

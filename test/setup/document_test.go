@@ -89,14 +89,20 @@ func TestSteps(t *testing.T) {
 	}
 }
 
-// documented returns the steps of the section that this package is about.
-func documented(t *testing.T) []step {
+// threeHosts returns the steps of that section of a page of the guide.
+func threeHosts(t *testing.T, page string) []step {
 	t.Helper()
-	text, err := os.ReadFile("../../docs/operating.md")
+	text, err := os.ReadFile("../../docs/" + page)
 	must.OK(t, err)
 	body, err := section(string(text), "## Three hosts")
 	must.OK(t, err)
-	list := steps(body)
+	return steps(body)
+}
+
+// documented returns the steps of the set-up by hand.
+func documented(t *testing.T) []step {
+	t.Helper()
+	list := threeHosts(t, "by-hand.md")
 	i := slices.IndexFunc(list, func(s step) bool { return s.file == "/etc/millrace.toml" })
 	if i < 0 {
 		t.Fatal("the section has no configuration")

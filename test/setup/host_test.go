@@ -27,6 +27,8 @@ type machine struct {
 	first *child.Process
 	// dir is where its user has what was built, in bin.
 	dir string
+	// mount is where it has the files, and config the flags by which commands find its configuration.
+	mount, config string
 }
 
 // holdScript is the first process, which waits for those that nobody else does.
@@ -38,6 +40,7 @@ const holdScript = `echo ready; sleep infinity & wait`
 const ownScript = `
 set -eu
 id=$(cat /proc/sys/kernel/random/boot_id)
+echo "$1" >/proc/sys/kernel/hostname
 mount -t proc proc /proc
 for dir in /run /var/lib /var/cache /mnt; do mount -t tmpfs tmpfs "$dir"; done
 echo "$id" >/run/boot_id
@@ -70,16 +73,16 @@ func boot(t *testing.T, n *hosts.Network, name, dir string) *machine {
 	place := n.Place(name)
 	args := slices.Concat(place.Enter, []string{"sh", "-c", holdScript})
 	cmd := exec.CommandContext(context.WithoutCancel(t.Context()), args[0], args[1:]...)
-	cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWPID, Pdeathsig: syscall.SIGKILL}
+	cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWPID | syscall.CLONE_NEWUTS, Pdeathsig: syscall.SIGKILL}
 	stdout, err := cmd.StdoutPipe()
 	must.OK(t, err)
-	m := &machine{name: name, address: place.Address, dir: dir}
+	m := &machine{name: name, address: place.Address, dir: dir, mount: "/mnt/data", config: "--config /etc/millrace.toml"}
 	m.first, err = child.Start(cmd)
 	must.OK(t, err)
 	t.Cleanup(m.first.Kill)
 	_, err = bufio.NewReader(stdout).ReadString('\n')
 	must.OK(t, err) // it is in its namespaces
-	_, err = m.sh(t.Context(), ownScript)
+	_, err = m.sh(t.Context(), ownScript, name)
 	if exit, ok := errors.AsType[*exec.ExitError](err); ok && exit.ExitCode() == cannotOverlay {
 		t.Skipf("SKIPPED, NOT TESTED: system directories cannot be overlaid here: %v", err)
 	}
@@ -90,7 +93,7 @@ func boot(t *testing.T, n *hosts.Network, name, dir string) *machine {
 // sh lets root type something on the host, and returns what that writes to the
 // standard output.
 func (m *machine) sh(ctx context.Context, script string, args ...string) ([]byte, error) {
-	enter := []string{"--target", strconv.Itoa(m.first.PID()), "--mount", "--net", "--pid", "--wd=" + m.dir, "sh", "-euc", script, "sh"}
+	enter := []string{"--target", strconv.Itoa(m.first.PID()), "--mount", "--net", "--pid", "--uts", "--wd=" + m.dir, "sh", "-euc", script, "sh"}
 	cmd := exec.CommandContext(ctx, "nsenter", append(enter, args...)...)
 	cmd.Env = []string{
 		"GORACE=" + os.Getenv("GORACE"),

@@ -84,7 +84,7 @@ func (s step) do(ctx context.Context, all []*machine) error {
 func (m *machine) readAll(t *testing.T, files map[string][]byte) {
 	t.Helper()
 	for name, want := range files {
-		got, err := m.sh(t.Context(), `cat "/mnt/data/$1"`, name)
+		got, err := m.sh(t.Context(), `cat "$1"`, m.mount+"/"+name)
 		must.OK(t, err)
 		if !bytes.Equal(got, want) {
 			t.Errorf("%s reads %d bytes of %s, which are not the %d that it has", m.name, len(got), name, len(want))
@@ -95,7 +95,7 @@ func (m *machine) readAll(t *testing.T, files map[string][]byte) {
 // leads returns the host whose master leads.
 func leads(t *testing.T, all []*machine) *machine {
 	t.Helper()
-	out, err := all[0].sh(t.Context(), "millrace --config /etc/millrace.toml masters ls -o json")
+	out, err := all[0].sh(t.Context(), "millrace "+all[0].config+" masters ls -o json")
 	must.OK(t, err)
 	var masters []struct {
 		Address string `json:"address"`
@@ -155,7 +155,7 @@ func setUp(t *testing.T, todo []step) site {
 	return site{net: n, all: all, s3: s3, bucket: bucket, files: files, keys: keys}
 }
 
-// TestThreeHosts does what docs/operating.md says, on three hosts. Then all of them
+// TestThreeHosts does what docs/by-hand.md says, on three hosts. Then all of them
 // read, the others read on when the leader's host loses its power, and one more host
 // joins them.
 func TestThreeHosts(t *testing.T) {
@@ -235,7 +235,7 @@ func content(t *testing.T, m *machine) {
 	ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
 	defer cancel()
 	must.OK(t, harness.Until(ctx, func() error {
-		_, err := m.sh(ctx, "millrace --config /etc/millrace.toml doctor")
+		_, err := m.sh(ctx, "millrace "+m.config+" doctor")
 		return err
 	}))
 }

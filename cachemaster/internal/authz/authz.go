@@ -69,6 +69,14 @@ func (c *Caller) ActsAsWorker() bool {
 	return c.Identity.Role == security.Worker || c.Anonymous && c.Rights.May(access.Admin, "/")
 }
 
+// Host returns the name of the joined host whose key the caller has; "" if there is none.
+func (c *Caller) Host() string {
+	if c.Key == "" || c.state.Hosts.Joined[c.Identity.Name].Key != c.Key {
+		return ""
+	}
+	return c.Identity.Name
+}
+
 type callerKey struct{}
 
 // WithCaller returns the context of a call that c makes.
@@ -95,9 +103,12 @@ func (a *Authorizer) identify(ctx context.Context) (*Caller, error) {
 	if c.Refused != nil {
 		return c, c.Refused
 	}
+	if _, denied := c.state.Hosts.Denied[c.Key]; denied {
+		return c, forbidden("the certificate of %v is of a host that was removed from the cluster", c.Identity)
+	}
 	if token != "" && c.Identity.Role == "" {
-		t, valid := findToken(c.state, security.HashToken(token), a.now())
-		if !valid {
+		t, valid := FindToken(c.state, security.HashToken(token), a.now())
+		if !valid || t.Join != "" {
 			return c, a.byState(forbidden("the token is unknown, revoked or expired").WithHint("`millrace tokens create` makes a new one"))
 		}
 		c.Identity, c.until = security.Identity{Role: security.Client, Name: t.Name}, t.ExpiresMillis
@@ -120,8 +131,8 @@ func (a *Authorizer) identify(ctx context.Context) (*Caller, error) {
 	return c, nil
 }
 
-// findToken returns the token whose secret has a hash.
-func findToken(st *fsm.State, hash string, now time.Time) (_ fsm.Token, valid bool) {
+// FindToken returns the token or join token whose secret has a hash.
+func FindToken(st *fsm.State, hash string, now time.Time) (_ fsm.Token, valid bool) {
 	t := st.Access.Tokens[tokenID(hash)]
 	return t, hash != "" && subtle.ConstantTimeCompare([]byte(t.Hash), []byte(hash)) == 1 && !t.ExpiredAt(now.UnixMilli())
 }
@@ -140,6 +151,8 @@ func (a *Authorizer) authorize(ctx context.Context, method string, request any) 
 	c, err := a.identify(ctx)
 	c.modes = a.modes.For(access.WithAccount(ctx, c.Rights.Account))
 	switch p, known := a.table[method]; {
+	case p.open && c.Key == "" && c.Refused == nil:
+		return c, nil
 	case err != nil:
 		return c, err
 	case !known:

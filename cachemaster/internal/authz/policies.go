@@ -23,6 +23,7 @@ type policy struct {
 	// a cluster is open: anonymous callers are refused.
 	secrets bool
 	audited bool // also when it is allowed
+	open    bool // also to callers without a certificate or token; its handler asks for another proof
 }
 
 // check refuses a request for which the caller lacks a grant.
@@ -117,8 +118,8 @@ func policies() map[string]policy {
 		api.OverviewService_ListReaders_FullMethodName: anyone,
 		api.OverviewService_CachedAt_FullMethodName:    reading,
 
-		api.WorkersService_DrainWorker_FullMethodName:         operating,
-		api.WorkersService_ForgetWorker_FullMethodName:        operating,
+		api.WorkersService_DrainWorker_FullMethodName:         {needs: runsWorker, audited: true},
+		api.WorkersService_ForgetWorker_FullMethodName:        {needs: runsWorker, audited: true},
 		api.WorkerRegistryService_Register_FullMethodName:     {role: security.Worker, audited: true},
 		api.WorkerRegistryService_Heartbeat_FullMethodName:    workers,
 		api.WorkerRegistryService_ReportBlocks_FullMethodName: workers,
@@ -134,6 +135,12 @@ func policies() map[string]policy {
 		api.AccessService_CreateToken_FullMethodName:     granting,
 		api.AccessService_RevokeToken_FullMethodName:     granting,
 		api.AccessService_ListTokens_FullMethodName:      granting,
+
+		api.HostService_Enroll_FullMethodName:     {open: true, audited: true},
+		api.HostService_SyncHost_FullMethodName:   {needs: isHost, secrets: true},
+		api.HostService_ListHosts_FullMethodName:  anyone,
+		api.HostService_RemoveHost_FullMethodName: {needs: removesHost, audited: true, secrets: true},
+		api.HostService_PutSecret_FullMethodName:  granting,
 	}
 	maps.Copy(all, groupPolicies())
 	maps.Copy(all, treePolicies())
@@ -214,6 +221,28 @@ type (
 )
 
 func administers(c *Caller, _ any) error { return c.Rights.Check(access.Admin, "/") }
+
+func isHost(c *Caller, _ any) error {
+	if c.Host() == "" {
+		return forbidden("the masters know no host %s with this key", c.Identity.Name).WithHint("run `millrace join` again, with a new token")
+	}
+	return nil
+}
+
+// runsWorker admits administrators, and the host that runs a worker.
+func runsWorker(c *Caller, r any) error {
+	if host := c.Host(); host != "" && host == c.state.Workers[r.(interface{ GetWorkerId() string }).GetWorkerId()].Host {
+		return nil
+	}
+	return administers(c, r)
+}
+
+func removesHost(c *Caller, r any) error {
+	if host := c.Host(); host != "" && host == r.(*api.RemoveHostRequest).GetName() {
+		return nil
+	}
+	return administers(c, r)
+}
 
 func setsRule(c *Caller, request any) error {
 	if c.ranSudo {

@@ -48,7 +48,7 @@ func newTokenID(r *api.CreateTokenRequest) string {
 }
 
 func tokenProto(t fsm.Token) *api.Token {
-	return &api.Token{Id: t.ID, Name: t.Name, S3: t.S3Secret != "", CreatedMs: t.CreatedMillis, ExpiresMs: t.ExpiresMillis}
+	return &api.Token{Id: t.ID, Name: t.Name, S3: t.S3Secret != "", Join: t.Join, CreatedMs: t.CreatedMillis, ExpiresMs: t.ExpiresMillis}
 }
 
 // GetPass implements api.AccessServiceServer.
@@ -112,8 +112,8 @@ func (s *Service) VerifyToken(ctx context.Context, r *api.VerifyTokenRequest) (*
 		return nil, err
 	}
 	st := s.Raft.State()
-	t, valid := findToken(st, r.GetHash(), s.Now())
-	if !valid {
+	t, valid := FindToken(st, r.GetHash(), s.Now())
+	if !valid || t.Join != "" {
 		return nil, errs.E(errs.NotFound, "", "", errors.New("the token is unknown, revoked or expired"))
 	}
 	return wire.FromRights(st.Access.RightsOf(t.Name)), nil
@@ -167,10 +167,10 @@ func (s *Service) ListGrants(ctx context.Context, _ *api.ListGrantsRequest) (*ap
 
 // CreateToken implements api.AccessServiceServer.
 func (s *Service) CreateToken(ctx context.Context, r *api.CreateTokenRequest) (*api.Token, error) {
-	if err := access.CheckName(r.GetName()); err != nil {
+	if err := checkHolder(r); err != nil {
 		return nil, err
 	}
-	t := fsm.Token{ID: newTokenID(r), Name: r.GetName(), Hash: r.GetHash(), S3Secret: r.GetS3Secret(), CreatedMillis: s.Now().UnixMilli()}
+	t := fsm.Token{ID: newTokenID(r), Name: r.GetName(), Join: r.GetJoin(), Hash: r.GetHash(), S3Secret: r.GetS3Secret(), CreatedMillis: s.Now().UnixMilli()}
 	one := validHash.MatchString(t.Hash) && t.S3Secret == "" || t.Hash == "" && validSecret.MatchString(t.S3Secret)
 	if !one || r.GetLifeMs() < 0 {
 		return nil, errs.E(errs.Invalid, "", "", errors.New("want either a hash or a secret for S3, and a life that is not negative"))
@@ -179,6 +179,17 @@ func (s *Service) CreateToken(ctx context.Context, r *api.CreateTokenRequest) (*
 		t.ExpiresMillis = t.CreatedMillis + r.GetLifeMs()
 	}
 	return tokenProto(t), s.change(ctx, fsm.Command{Key: t.ID, CreateToken: &t})
+}
+
+// checkHolder checks for whom a new token is.
+func checkHolder(r *api.CreateTokenRequest) error {
+	switch {
+	case r.GetJoin() == "":
+		return access.CheckName(r.GetName())
+	case !security.Role(r.GetJoin()).Includes(security.Client) || r.GetLifeMs() == 0 || r.GetName()+r.GetS3Secret() != "":
+		return errs.Errorf(errs.Invalid, "a join token has the role client, worker or master, a validity period, and no name")
+	}
+	return nil
 }
 
 // RevokeToken implements api.AccessServiceServer.

@@ -102,7 +102,7 @@ func targetOf(request any) string {
 	case *api.SetGrantRequest:
 		return fmt.Sprintf("%s %v %s", r.GetName(), access.Level(r.GetGrant().GetLevel()), r.GetGrant().GetPath())
 	case *api.CreateTokenRequest:
-		return r.GetName() + " " + newTokenID(r)
+		return r.GetName() + r.GetJoin() + " " + newTokenID(r)
 	case *api.RevokeTokenRequest: // somebody may give the token itself by mistake
 		return validTokenID.FindString(r.GetId())
 	case *api.ChangeRuleRequest:

@@ -44,6 +44,7 @@ type Deps struct {
 	PrepareHandOver func(context.Context)
 
 	Voters   []raft.Server // that bootstrap the group; none: this master alone
+	Join     bool          // this master never bootstraps it
 	Seeds    []string      // gRPC addresses of masters, from the configuration
 	DataDir  string
 	Version  string

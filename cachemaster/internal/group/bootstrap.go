@@ -90,7 +90,8 @@ func (s *Service) Enter(ctx context.Context) error {
 
 // bootstraps reports whether this master is one of the first voters.
 func (s *Service) bootstraps() bool {
-	return len(s.Voters) == 0 || slices.ContainsFunc(s.Voters, func(v raft.Server) bool { return string(v.ID) == s.Node.ID() })
+	listed := slices.ContainsFunc(s.Voters, func(v raft.Server) bool { return string(v.ID) == s.Node.ID() })
+	return !s.Join && (listed || len(s.Voters) == 0)
 }
 
 // bootstrap waits until all first voters are up, and returns them. It returns none if one of

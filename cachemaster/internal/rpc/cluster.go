@@ -80,7 +80,7 @@ func (s *clusterService) Watch(_ *api.WatchRequest, stream grpc.ServerStreamingS
 		err := stream.Send(&api.Membership{
 			ClusterId: st.ClusterID, Placement: convert.Placement(st),
 			Workers: s.Members.ForClients(), MountsVersion: st.MountsVersion,
-			Hot: hot, HotValidMs: valid.Milliseconds(),
+			Hot: hot, HotValidMs: valid.Milliseconds(), Masters: st.MasterAddresses(),
 		})
 		if err != nil {
 			return err

@@ -13,6 +13,7 @@ import (
 	"millrace/block"
 	"millrace/cachemaster/blockmap"
 	"millrace/cachemaster/fsm"
+	"millrace/cachemaster/internal/authz"
 	"millrace/cachemaster/internal/convert"
 	"millrace/internal/errs"
 )
@@ -38,7 +39,7 @@ func (s *registryService) Register(ctx context.Context, r *api.RegisterRequest) 
 	}
 	w := fsm.Worker{
 		ID: r.GetWorkerId(), Addresses: convert.AddressesOf(r.GetAddresses()),
-		CapacityBytes: r.GetCapacityBytes(), SmallestDirBytes: r.GetSmallestDirBytes(),
+		CapacityBytes: r.GetCapacityBytes(), SmallestDirBytes: r.GetSmallestDirBytes(), Host: authz.CallerOf(ctx).Host(),
 	}
 	w.Draining = st.Workers[w.ID].Draining
 	override := s.WholeFileLimit

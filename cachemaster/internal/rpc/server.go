@@ -17,6 +17,7 @@ import (
 	"millrace/cachemaster/internal/fsck"
 	"millrace/cachemaster/internal/group"
 	"millrace/cachemaster/internal/history"
+	"millrace/cachemaster/internal/hosts"
 	"millrace/cachemaster/internal/integrity"
 	"millrace/cachemaster/internal/invalidation"
 	"millrace/cachemaster/internal/members"
@@ -61,6 +62,7 @@ type Deps struct {
 	Group         *group.Service
 	Integrity     *integrity.Service
 	Access        *authz.Service
+	Hosts         *hosts.Service
 	Mounts        *mounts.Service
 	Rules         *rules.Service
 	Jobs          *scheduler.Scheduler
@@ -82,6 +84,7 @@ func NewServer(d Deps) *rpcconn.Server {
 		Stream: []grpc.StreamServerInterceptor{authorizer.Stream, gate.stream},
 	})
 	api.RegisterAccessServiceServer(s, d.Access)
+	api.RegisterHostServiceServer(s, d.Hosts)
 	api.RegisterUFSServiceServer(s, d.Mounts)
 	api.RegisterRulesServiceServer(s, d.Rules)
 	api.RegisterNoticeServiceServer(s, d.Invalidations)

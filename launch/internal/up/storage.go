@@ -71,7 +71,7 @@ func (p *Plan) planStorage() (err error) {
 		p.binding = *p.previous
 	}
 	if len(p.Caches) == 0 {
-		c, err := defaultCache(p.Dir("cache"), p.binding.Cache)
+		c, err := DefaultCache(p.Dir("cache"), p.binding.Cache)
 		if err != nil {
 			return err
 		}
@@ -84,9 +84,9 @@ func (p *Plan) planStorage() (err error) {
 	return err
 }
 
-// defaultCache returns the cache directory to use if none is given. Its capacity is never less
+// DefaultCache returns the cache directory to use if none is given. Its capacity is never less
 // than that of the first start, since the cache has used up free space since then.
-func defaultCache(dir string, first size.Bytes) (tier.Config, error) {
+func DefaultCache(dir string, first size.Bytes) (tier.Config, error) {
 	c := tier.DefaultConfig()
 	c.Dir = dir
 	var st unix.Statfs_t

@@ -1,0 +1,195 @@
+package host
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"syscall"
+
+	"millrace/cacheworker"
+	"millrace/client"
+	"millrace/gateway/health"
+	"millrace/internal/daemon"
+	"millrace/internal/errs"
+	"millrace/internal/security"
+	"millrace/launch/internal/memtier"
+	"millrace/tier"
+)
+
+// Leave takes this host out of its cluster, and removes what Init or Join has made. awaitDrained returns when
+// workers have nothing left to move. With force, or if the cluster has removed this host, the masters are not
+// asked and the data stays. kept names the directories that are left with data.
+func (h *Host) Leave(ctx context.Context, force bool, awaitDrained func(*client.Client, []string) error) (kept []string, _ error) {
+	if err := errors.Join(needRoot(), unlessAbsent(h.load())); err != nil {
+		return nil, err
+	}
+	if h.settings == nil && !exists(keyFile) {
+		return nil, removeEmpty(Dir) // the files of a set-up by hand stay
+	}
+	if !force && h.settings != nil && exists(keyFile) && !exists(leavingFile) {
+		if err := h.withdraw(ctx, awaitDrained); errors.Is(err, errs.Unavailable) || errors.Is(err, errs.Invalid) {
+			return nil, errs.E(errs.KindOf(err), "", "", err).WithHint("--force leaves without the masters, and keeps this host's data")
+		} else if err != nil {
+			return nil, err
+		}
+	}
+	if err := h.stop(ctx); err != nil {
+		return nil, err
+	}
+	if exists(leavingFile) && h.settings != nil {
+		if err := h.deleteData(); err != nil {
+			return nil, err
+		}
+	}
+	if h.settings != nil {
+		kept = slices.DeleteFunc(h.dataDirs(), func(dir string) bool { return !hasEntries(dir) })
+		_ = os.Remove(h.settings.FUSE.MountPoint) // if it is empty
+	}
+	// A master's state is of use only with its authority.
+	files := []string{TokenFile(security.Worker), TokenFile(security.Master), SecretsDir, securityDir, leavingFile, ConfigFile}
+	if h.settings != nil && slices.Contains(kept, h.settings.Master.DataDir) && exists(authorityDir) {
+		kept = append(kept, authorityDir)
+	} else {
+		files = slices.Insert(files, 0, authorityDir)
+	}
+	for _, file := range files {
+		if err := os.RemoveAll(file); err != nil {
+			return nil, err
+		}
+	}
+	return kept, removeEmpty(Dir)
+}
+
+// withdraw does the steps that need the masters.
+func (h *Host) withdraw(ctx context.Context, awaitDrained func(*client.Client, []string) error) error {
+	if err := h.sync(ctx); errors.Is(err, errs.Permission) {
+		h.Log.WarnContext(ctx, "the cluster has let go of this host already", "reason", err)
+		return nil
+	} else if err != nil {
+		return err
+	}
+	cl, err := h.dial(ctx)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = cl.Close() }() // it has written nothing
+	return h.asHost(security.Admin, func(c Cluster) error {
+		self, hosts, err := c.find(ctx, h.name())
+		if err != nil {
+			return err
+		}
+		if err := h.checkLeaving(ctx, cl, self, hosts); err != nil {
+			return err
+		}
+		if hosts == 1 {
+			return daemon.WriteFile(leavingFile, nil, 0o644)
+		}
+		for _, id := range self.Workers {
+			if err := cl.DrainWorker(ctx, id); err != nil {
+				return err
+			}
+		}
+		for _, step := range []func() error{
+			func() error { return awaitDrained(cl, self.Workers) },
+			func() error { return removeMaster(ctx, cl, self) },
+			func() error { return h.stop(ctx) },
+			func() error { return forgetWorkers(ctx, cl, self) },
+			h.deleteData,
+		} {
+			if err := step(); err != nil {
+				return err
+			}
+		}
+		return c.deny(ctx, h.name())
+	})
+}
+
+// checkLeaving refuses to let a host go whose cluster would lose files, or its last master.
+func (h *Host) checkLeaving(ctx context.Context, cl *client.Client, self Member, hosts int) error {
+	st, err := cl.Status(ctx)
+	if err != nil {
+		return err
+	}
+	switch {
+	case slices.ContainsFunc(h.dataDirs(), cacheworker.HasRecoveryFiles):
+		return errs.Errorf(errs.Busy, "this host's worker keeps files that could not be stored").WithHint("see `millrace recovery ls`")
+	case hosts == 1 && health.HasNative(st):
+		return errs.Errorf(errs.Busy, "this is the last host of a cluster with native or write-back files").
+			WithHint("unbind those with `millrace ufs rm`, or keep them on this host with --force")
+	case hosts > 1 && len(st.Masters) == 1 && st.Masters[0].ID == self.Name:
+		return errs.Errorf(errs.Busy, "this host has the only master of %d hosts", hosts).
+			WithHint("run `millrace join --master` on another, or have the others leave first")
+	}
+	return nil
+}
+
+// stop ends the roles, whether systemd runs them or a command in the foreground.
+func (h *Host) stop(ctx context.Context) error {
+	if err := removeUnits(ctx, roleMount, "gateway", "worker", roleAgent, "master"); err != nil {
+		return err
+	}
+	all := []unit{{role: "command", dataDir: Dir}}
+	if h.settings != nil {
+		all = append(all, unitsOf(h.settings, nil, security.Master)...)
+	}
+	lock, err := daemon.LockDir(Dir, "")
+	if err == nil {
+		err = lock.Close()
+	} else if text, _ := os.ReadFile(filepath.Join(Dir, daemon.LockFile)); errors.Is(err, errs.Busy) {
+		if pid, _ := strconv.Atoi(strings.TrimSpace(string(text))); pid > 0 {
+			err = syscall.Kill(pid, syscall.SIGTERM)
+		}
+	}
+	for _, u := range all {
+		if err == nil {
+			err = h.awaitEnd(ctx, u)
+		}
+	}
+	return err
+}
+
+// dataDirs returns where the roles may keep data.
+func (h *Host) dataDirs() []string {
+	s := h.settings
+	dirs := append([]string{s.Master.DataDir, s.Worker.DataDir, s.Worker.DurableDir}, s.Worker.ExtraDurableDirs...)
+	for _, t := range s.Worker.Tiers {
+		dirs = append(dirs, t.Dir)
+	}
+	return dirs
+}
+
+// deleteData empties the caches, and the data directories that are at their default places. Others may hold
+// the user's files too.
+func (h *Host) deleteData() error {
+	s := h.settings
+	failed := tier.Remove(cmp.Or(s.Worker.MemoryDir, memtier.DefaultDir(s.Worker.DataDir)))
+	for _, t := range s.Worker.Tiers {
+		failed = errors.Join(failed, tier.Remove(t.Dir, cacheworker.DraftsFolder))
+	}
+	for _, dir := range []string{s.Master.DataDir, s.Worker.DataDir, s.Gateway.DataDir, mountDir(s)} {
+		if !strings.HasPrefix(filepath.Clean(dir), stateDir+"/") {
+			continue
+		}
+		if err := os.RemoveAll(dir); hasEntries(dir) { // an empty one may be the mount point of a disk
+			failed = errors.Join(failed, err)
+		}
+	}
+	return failed
+}
+
+func hasEntries(dir string) bool {
+	names, _ := os.ReadDir(dir) // what is not there has none
+	return slices.ContainsFunc(names, func(e os.DirEntry) bool { return e.Name() != "lost+found" })
+}
+
+// removeEmpty removes a directory that has nothing but its lock.
+func removeEmpty(dir string) error {
+	err := os.RemoveAll(filepath.Join(dir, daemon.LockFile))
+	_ = os.Remove(dir) // if it is empty
+	return err
+}

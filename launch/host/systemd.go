@@ -1,0 +1,174 @@
+package host
+
+import (
+	"bytes"
+	"context"
+	_ "embed"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"os/user"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+
+	"millrace/internal/daemon"
+	"millrace/internal/errs"
+	"millrace/internal/security"
+	"millrace/internal/upgrade"
+	"millrace/tier"
+)
+
+// packagedUnit is the unit that the packages install. Its sandbox begins at the line User=.
+//
+//go:embed millrace@.service
+var packagedUnit string
+
+const (
+	serviceUser = "millrace"
+	// installedProgram is where the services get the program from, unless it is installed already.
+	installedProgram = "/usr/local/bin/millrace"
+)
+
+func hasSystemd() bool { return exists("/run/systemd/system") }
+
+// unitName keeps the mount apart, so that restarting 'millrace@*' breaks no open file.
+func unitName(role string) string {
+	if role == roleMount {
+		return "millrace-mount.service"
+	}
+	return "millrace@" + role + ".service"
+}
+
+func unitFile(role string) string { return filepath.Join("/etc/systemd/system", unitName(role)) }
+
+// systemd runs the processes as services: the agent and the mount as root, the others as serviceUser.
+type systemd struct{ h *Host }
+
+func (systemd) wait(_ context.Context, failed error) error { return failed }
+
+func (s systemd) prepare(ctx context.Context) error {
+	if _, err := user.Lookup(serviceUser); err != nil {
+		err := run(ctx, "useradd", "--system", "--user-group", "--no-create-home", "--home-dir", stateDir, "--shell", "/usr/sbin/nologin", serviceUser)
+		if err != nil {
+			return err
+		}
+	}
+	if err := s.h.makeDirs(); err != nil {
+		return err
+	}
+	owned := []string{keyFile}
+	if key := filepath.Join(authorityDir, security.AuthorityKeyFile); exists(key) {
+		owned = append(owned, key)
+	}
+	for _, t := range s.h.settings.Worker.Tiers {
+		// A directory with other files stays as it is, and the worker refuses it.
+		if tier.Exists(t.Dir) || !hasEntries(t.Dir) {
+			owned = append(owned, t.Dir)
+		}
+	}
+	// A cache of millions of files is walked only once.
+	if owned = slices.DeleteFunc(owned, func(file string) bool { return ownerOf(file) != 0 }); len(owned) > 0 {
+		if err := run(ctx, "chown", append([]string{"-RH", serviceUser, "--"}, owned...)...); err != nil {
+			return err
+		}
+	}
+	if s.h.settings.FUSE.MountPoint == "" {
+		return removeUnits(ctx, roleMount)
+	}
+	return nil
+}
+
+func (s systemd) start(ctx context.Context, u unit) error {
+	exe, err := installProgram()
+	if err != nil {
+		return err
+	}
+	var caches []string
+	for _, t := range s.h.settings.Worker.Tiers {
+		caches = append(caches, t.Dir)
+	}
+	name, verb := unitName(u.role), "start"
+	if u.changed {
+		verb = "restart"
+	}
+	if err := daemon.WriteFile(unitFile(u.role), []byte(unitText(u, exe, caches)), 0o644); err != nil {
+		return err
+	}
+	if err := run(ctx, "systemctl", "enable", name); err != nil { // which reads the file anew
+		return err
+	}
+	if err := run(ctx, "systemctl", verb, name); err != nil {
+		said, _ := exec.CommandContext(ctx, "journalctl", "--unit", name, "--identifier", "millrace", "--lines", "3", "--output", "cat").Output() // it only explains
+		return fmt.Errorf("%w\n%s", err, bytes.TrimSpace(said))
+	}
+	return nil
+}
+
+// unitText returns the packaged unit, made over for one process of this host.
+func unitText(u unit, exe string, caches []string) string {
+	text := strings.ReplaceAll(packagedUnit, "%i", u.role)
+	if u.role == roleAgent || u.role == roleMount {
+		text, _, _ = strings.Cut(text, "\nUser=")
+		text += "\n[Install]\nWantedBy=multi-user.target\n"
+	}
+	command := strings.ReplaceAll(quote(append([]string{exe, u.role}, u.args...)), "$", "$$")
+	text += "\n# Written by millrace init or join. Use systemctl edit for changes.\n[Service]\nExecStart=\nExecStart=" + command + "\n"
+	switch {
+	case u.role == roleAgent:
+		text += "Type=exec\n"
+	case u.role == roleMount:
+		text += "[Unit]\nAfter=" + unitName("master") + " " + unitName("worker") + "\n"
+	case u.role == "worker" && len(caches) > 0:
+		text += "ReadWritePaths=" + quote(caches) + "\n[Unit]\nRequiresMountsFor=" + quote(caches) + "\n"
+	}
+	return text
+}
+
+// quote returns words as a unit file has them.
+func quote(words []string) string {
+	all := make([]string, len(words))
+	for i, w := range words {
+		all[i] = strings.ReplaceAll(strconv.Quote(w), "%", "%%")
+	}
+	return strings.Join(all, " ")
+}
+
+// installProgram returns a path of this program that services can run, and that stays when a clone is built again.
+func installProgram() (string, error) {
+	exe, err := upgrade.Executable()
+	if err != nil || strings.HasPrefix(exe, "/usr/") || strings.HasPrefix(exe, "/opt/") {
+		return exe, err
+	}
+	program, err := os.ReadFile(exe)
+	if err != nil {
+		return "", err
+	}
+	return installedProgram, daemon.WriteFile(installedProgram, program, 0o755)
+}
+
+// removeUnits stops and removes services, in this order.
+func removeUnits(ctx context.Context, roles ...string) error {
+	for _, role := range roles {
+		if !exists(unitFile(role)) {
+			continue
+		}
+		if err := run(ctx, "systemctl", "disable", "--now", unitName(role)); err != nil {
+			return err
+		}
+		if err := errors.Join(os.Remove(unitFile(role)), run(ctx, "systemctl", "daemon-reload")); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func run(ctx context.Context, program string, args ...string) error {
+	said, err := exec.CommandContext(ctx, program, args...).CombinedOutput()
+	if err != nil {
+		return errs.Wrap(fmt.Errorf("%w: %s", err, bytes.TrimSpace(said)), program, strings.Join(args, " "))
+	}
+	return nil
+}
