@@ -102,6 +102,7 @@ type EnrollReply struct {
 	Certificates  map[string][]byte      `protobuf:"bytes,1,rep,name=certificates,proto3" json:"certificates,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"` // in PEM, by role
 	AuthorityKey  []byte                 `protobuf:"bytes,2,opt,name=authority_key,json=authorityKey,proto3" json:"authority_key,omitempty"`                                                       // in PEM, for a master
 	Config        []byte                 `protobuf:"bytes,3,opt,name=config,proto3" json:"config,omitempty"`
+	ClusterId     string                 `protobuf:"bytes,4,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -155,6 +156,13 @@ func (x *EnrollReply) GetConfig() []byte {
 		return x.Config
 	}
 	return nil
+}
+
+func (x *EnrollReply) GetClusterId() string {
+	if x != nil {
+		return x.ClusterId
+	}
+	return ""
 }
 
 type SyncHostRequest struct {
@@ -604,11 +612,13 @@ const file_hosts_proto_rawDesc = "" +
 	"\x13certificate_request\x18\x03 \x01(\fR\x12certificateRequest\x12\x14\n" +
 	"\x05token\x18\x04 \x01(\tR\x05token\x12\x1b\n" +
 	"\x06config\x18\x05 \x01(\fH\x00R\x06config\x88\x01\x01B\t\n" +
-	"\a_config\"\xdb\x01\n" +
+	"\a_config\"\xfa\x01\n" +
 	"\vEnrollReply\x12N\n" +
 	"\fcertificates\x18\x01 \x03(\v2*.millrace.v2.EnrollReply.CertificatesEntryR\fcertificates\x12#\n" +
 	"\rauthority_key\x18\x02 \x01(\fR\fauthorityKey\x12\x16\n" +
-	"\x06config\x18\x03 \x01(\fR\x06config\x1a?\n" +
+	"\x06config\x18\x03 \x01(\fR\x06config\x12\x1d\n" +
+	"\n" +
+	"cluster_id\x18\x04 \x01(\tR\tclusterId\x1a?\n" +
 	"\x11CertificatesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01\"+\n" +

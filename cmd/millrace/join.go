@@ -54,13 +54,18 @@ func (h *hostFlags) complete(cmd *cobra.Command) (p host.Plan, err error) {
 	return p, err
 }
 
-// host returns this host. Only the flags for the log count; the roles read their own file.
-func (a *app) host(cmd *cobra.Command) (*host.Host, *launch.Settings, error) {
+// host returns this host, and the file that --config names. The roles read only their own file.
+func (a *app) host(cmd *cobra.Command) (_ *host.Host, config []byte, _ error) {
 	s, _, err := a.settings(cmd, nil)
 	if err != nil {
 		return nil, nil, err
 	}
-	return &host.Host{Deps: a.deps(s)}, s, nil
+	if cmd.Flags().Changed("config") && a.configFile != host.ConfigFile {
+		if config = a.configData; s.Master.ID != "" {
+			return nil, nil, usagef("--config: %s has master.id, as for a set-up by hand; use --name", a.configFile)
+		}
+	}
+	return &host.Host{Deps: a.deps(s)}, config, nil
 }
 
 func newInitCommand(a *app) *cobra.Command {
@@ -79,16 +84,11 @@ all that join later.`,
 			if err != nil {
 				return err
 			}
-			h, s, err := a.host(cmd)
+			h, config, err := a.host(cmd)
 			if err != nil {
 				return err
 			}
-			if cmd.Flags().Changed("config") {
-				if s.Master.ID != "" {
-					return usagef("--config is for all hosts, and cannot set master.id or voters")
-				}
-				p.Config = a.configData
-			}
+			p.Config = config
 			if p.Secrets, err = readSecrets(secrets); err != nil {
 				return err
 			}
@@ -109,7 +109,8 @@ func newJoinCommand(a *app) *cobra.Command {
 		Short: "Add this host to the cluster of the master at ADDRESS",
 		Long: `Reads a join token from standard input, gets this host's certificates and configuration, and starts
 a worker, a gateway and a mount: as services, or in the foreground without systemd. It needs root, and
-may be run again, also after it was cut off. A host that has joined needs no token for that.`,
+may be run again, also after it was cut off. A host that has joined needs no token for that. The keys
+of --config FILE go before those that the cluster hands out.`,
 		Example: "  millrace join 10.0.0.1 --cache /mnt/nvme/millrace:1TB <worker.token",
 		Args:    cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -128,11 +129,11 @@ may be run again, also after it was cut off. A host that has joined needs no tok
 			default:
 				p.Role = security.Worker
 			}
-			h, _, err := a.host(cmd)
+			h, config, err := a.host(cmd)
 			if err != nil {
 				return err
 			}
-			p.Master = withMasterPort(args[0])
+			p.Master, p.Config = withMasterPort(args[0]), config
 			p.Token = func() (string, error) { return readJoinToken(cmd.Context(), cmd.InOrStdin(), a.stderr) }
 			p.Ready = func(r host.Running) error { return printHost(a.stdout, r) }
 			return h.Join(cmd.Context(), p)
@@ -225,7 +226,7 @@ only master. On the last host, it deletes the cluster.`,
 			if len(kept) > 0 {
 				a.warn(fmt.Errorf("data of the cluster stays in %s", strings.Join(kept, ", ")))
 			}
-			_, err = fmt.Fprintln(a.stdout, "This host is in no cluster.")
+			_, err = fmt.Fprintln(a.stdout, "This host is in no cluster of init or join.")
 			return err
 		},
 	}

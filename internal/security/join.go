@@ -37,9 +37,10 @@ const (
 )
 
 // HostRoles returns the certificates that a host of a role gets; none if it is no role of a host.
+// A client's gateway goes without one of its own, by which it could sign for any S3 key.
 func (r Role) HostRoles() []Role {
 	return map[Role][]Role{
-		Client: {Client, Gateway},
+		Client: {Client},
 		Worker: {Client, Gateway, Worker},
 		Master: {Client, Gateway, Worker, Admin, Master},
 	}[r]

@@ -49,13 +49,13 @@ func (h *Host) follow(ctx context.Context) error {
 	defer func() { _ = c.Close() }() // the error of the call says more
 	for version := ""; ; through.Reload() {
 		reply, err := ask(ctx, c, "ask the masters", &api.SyncHostRequest{Version: version}, api.HostServiceClient.SyncHost)
-		if err == nil && reply.GetVersion() != version {
-			err = h.store(reply)
-		}
-		if err == nil {
-			version, err = reply.GetVersion(), h.renew(ctx, c)
-		}
 		if err != nil {
+			return err
+		}
+		if reply.GetVersion() != version {
+			version, err = reply.GetVersion(), h.store(reply)
+		}
+		if err = errors.Join(err, h.renew(ctx, c)); err != nil {
 			return err
 		}
 	}

@@ -91,11 +91,11 @@ func (h *Host) configure(ctx context.Context, p Plan, shared []byte) (old *launc
 	return old, daemon.WriteFile(ConfigFile, data, 0o644)
 }
 
-// plan returns the configuration: the defaults, then what ConfigFile has, then shared, then p.
+// plan returns the configuration: the defaults, then what ConfigFile has, then shared, then p and its Config.
 func (h *Host) plan(ctx context.Context, p Plan, shared []byte) ([]byte, *launch.Settings, error) {
 	have, err := os.ReadFile(ConfigFile)
 	d := document{}
-	if err = errors.Join(unlessAbsent(err), d.add([]byte(defaultConfig)), d.add(have), d.add(shared)); err != nil {
+	if err = errors.Join(unlessAbsent(err), d.add([]byte(defaultConfig)), d.add(have), d.add(shared), d.add(p.Config)); err != nil {
 		return nil, nil, err
 	}
 	_, s, err := d.render()

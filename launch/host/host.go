@@ -42,11 +42,16 @@ const (
 	authorityDir = Dir + "/ca"
 	leavingFile  = Dir + "/leaving" // the last host has begun to delete its cluster
 	stateDir     = "/var/lib/millrace"
+	masterDir    = stateDir + "/master"
+	workerDir    = stateDir + "/worker"
 	cacheDir     = "/var/cache/millrace/ssd"
 )
 
 // retryPause is between two attempts of a step that waits for other processes.
 const retryPause = 200 * time.Millisecond
+
+var errOtherData = errs.Errorf(errs.Exists, "%s holds the data of another cluster", stateDir).
+	WithHint("stop its services, and move the directory and its caches away")
 
 // Host is this host.
 type Host struct {

@@ -23,10 +23,13 @@ const authorityLife = 20 * 365 * 24 * time.Hour
 func (h *Host) Init(ctx context.Context, p Plan) error {
 	p.Role = security.Master
 	return h.setUp(ctx, &p, func(s services) error {
+		if _, _, err := h.plan(ctx, p, nil); err != nil { // before anything is made
+			return err
+		}
 		if err := h.makeAuthority(); err != nil {
 			return err
 		}
-		old, err := h.configure(ctx, p, p.Config)
+		old, err := h.configure(ctx, p, nil)
 		if err != nil {
 			return err
 		}
@@ -50,14 +53,13 @@ func (h *Host) Init(ctx context.Context, p Plan) error {
 
 // makeAuthority makes that of the cluster unless it is there, with both of its files at once.
 func (h *Host) makeAuthority() error {
-	switch hasMaster := exists(stateDir + "/master/" + daemon.LockFile); {
+	switch {
 	case exists(authorityDir):
 		return nil
 	case exists(trustFile), h.settings != nil && !exists(filepath.Join(h.settings.Master.DataDir, daemon.LockFile)):
 		return errs.Errorf(errs.Exists, "this host belongs to a cluster already").WithHint("run `millrace leave` first")
-	case h.settings == nil && hasMaster:
-		return errs.Errorf(errs.Exists, "%s/master holds the master of another set-up", stateDir).
-			WithHint("keep using that, or stop it and move " + stateDir + " away")
+	case h.settings == nil && (hasEntries(masterDir) || hasEntries(workerDir)):
+		return errOtherData
 	}
 	const draft = authorityDir + ".new"
 	if err := errors.Join(os.RemoveAll(draft), os.RemoveAll(TokenFile(security.Worker)), os.RemoveAll(TokenFile(security.Master))); err != nil {

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"log/slog"
 	"os"
 	"path/filepath"
@@ -14,6 +13,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"millrace/api"
+	"millrace/cacheworker"
 	"millrace/internal/access"
 	"millrace/internal/daemon"
 	"millrace/internal/errs"
@@ -29,6 +29,7 @@ type Plan struct {
 	Caches     []tier.Config
 	Mount      *string // "": none
 	Foreground bool
+	Config     []byte // valid settings; those of Init are for all hosts
 	// Ready is called when all roles serve.
 	Ready func(Running) error
 
@@ -38,7 +39,6 @@ type Plan struct {
 	Token  func() (string, error) // called only if one is needed
 
 	// For Init.
-	Config  []byte            // valid settings for all hosts
 	Secrets map[string][]byte // by name
 }
 
@@ -136,7 +136,7 @@ func (h *Host) checkRunning(ctx context.Context, p Plan) error {
 	if h.settings == nil || !h.settings.Master.Join || p.Role != ownRole() || h.checkCluster(ctx, p.Master) != nil {
 		return busy
 	}
-	if _, s, err := h.plan(ctx, p, p.Config); err != nil || !reflect.DeepEqual(s, h.settings) || !haveSecrets(p.Secrets) {
+	if _, s, err := h.plan(ctx, p, nil); err != nil || !reflect.DeepEqual(s, h.settings) || !haveSecrets(p.Secrets) {
 		return busy
 	}
 	return p.Ready(Running{Settings: h.settings, Role: p.Role})
@@ -161,11 +161,23 @@ func (h *Host) getCertificates(ctx context.Context, p Plan) (shared []byte, _ er
 	}
 	if h.settings != nil && ownRole() == p.Role {
 		err := errors.Join(h.renewOwn(), h.sync(ctx, p.Master))
-		if err == nil || errors.Is(err, errs.Unavailable) { // as when all hosts start at once
+		switch errs.KindOf(err) {
+		case errs.Unavailable, errs.Timeout: // as when all hosts start at once
 			return nil, nil
+		case errs.Permission, errs.Invalid:
+		default:
+			return nil, err
 		}
 		h.Log.WarnContext(ctx, "this host has to join again, and keeps its data", "reason", err)
 	}
+	if h.settings == nil && p.Role == security.Master && hasEntries(masterDir) && !exists(authorityDir) {
+		return nil, errOtherData
+	}
+	return enrollByToken(ctx, p)
+}
+
+// enrollByToken gets the certificates of this host, and returns the cluster's shared configuration.
+func enrollByToken(ctx context.Context, p Plan) (shared []byte, _ error) {
 	text, err := p.Token()
 	if err != nil {
 		return nil, err
@@ -187,6 +199,9 @@ func (h *Host) getCertificates(ctx context.Context, p Plan) (shared []byte, _ er
 	reply, err := enrollAnonymously(ctx, p, authority, token.Secret)
 	if err != nil {
 		return nil, err
+	}
+	if id, _ := cacheworker.LoadIdentity(workerDir); id.ClusterID != "" && id.ClusterID != reply.GetClusterId() { // the worker reports damage
+		return nil, errOtherData
 	}
 	if p.Role == security.Master {
 		err = errors.Join(os.MkdirAll(authorityDir, 0o755), //nolint:gosec // the key has a mode of its own
@@ -255,12 +270,14 @@ func (h *Host) start(ctx context.Context, s services, old *launch.Settings, with
 	if err := withMaster(); err != nil {
 		return err
 	}
-	if err := h.insist(ctx, "reach the masters", func() error { return h.sync(ctx) }, errs.Unavailable); err != nil {
+	if err := h.insist(ctx, "reach the masters", func() error { return h.sync(ctx) }, errs.Unavailable, errs.Timeout); err != nil {
 		return err
 	}
 	for _, u := range units {
-		if err := s.start(ctx, u); err != nil {
-			return fmt.Errorf("start the %s: %w", u.role, err)
+		if err := s.start(ctx, u); err != nil && u.role == roleMount {
+			return errs.E(errs.KindOf(err), "start the mount", "", err).WithHint(`choose another place with --mount, or none with --mount ""`)
+		} else if err != nil {
+			return errs.Wrap(err, "start the "+u.role, "")
 		}
 	}
 	return nil

@@ -153,16 +153,6 @@ func (h *Host) stop(ctx context.Context) error {
 	return err
 }
 
-// dataDirs returns where the roles may keep data.
-func (h *Host) dataDirs() []string {
-	s := h.settings
-	dirs := append([]string{s.Master.DataDir, s.Worker.DataDir, s.Worker.DurableDir}, s.Worker.ExtraDurableDirs...)
-	for _, t := range s.Worker.Tiers {
-		dirs = append(dirs, t.Dir)
-	}
-	return dirs
-}
-
 // deleteData empties the caches, and the data directories that are at their default places. Others may hold
 // the user's files too.
 func (h *Host) deleteData() error {
@@ -172,7 +162,7 @@ func (h *Host) deleteData() error {
 		failed = errors.Join(failed, tier.Remove(t.Dir, cacheworker.DraftsFolder))
 	}
 	for _, dir := range []string{s.Master.DataDir, s.Worker.DataDir, s.Gateway.DataDir, mountDir(s)} {
-		if !strings.HasPrefix(filepath.Clean(dir), stateDir+"/") {
+		if !inStateDir(dir) {
 			continue
 		}
 		if err := os.RemoveAll(dir); hasEntries(dir) { // an empty one may be the mount point of a disk

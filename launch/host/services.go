@@ -66,14 +66,29 @@ type services interface {
 	wait(ctx context.Context, failed error) error
 }
 
-// makeDirs makes the cache directories and the mount point.
+// dataDirs returns where the master and the worker may keep data.
+func (h *Host) dataDirs() []string {
+	s := h.settings
+	dirs := append([]string{s.Master.DataDir, s.Worker.DataDir, s.Worker.DurableDir}, s.Worker.ExtraDurableDirs...)
+	for _, t := range s.Worker.Tiers {
+		dirs = append(dirs, t.Dir)
+	}
+	return slices.DeleteFunc(dirs, func(dir string) bool { return dir == "" })
+}
+
+func inStateDir(dir string) bool { return strings.HasPrefix(filepath.Clean(dir), stateDir+"/") }
+
+// outerDirs returns those of dataDirs that the roles may be unable to make themselves.
+func (h *Host) outerDirs() []string { return slices.DeleteFunc(h.dataDirs(), inStateDir) }
+
+// makeDirs makes outerDirs and the mount point.
 func (h *Host) makeDirs() error {
 	if point := h.settings.FUSE.MountPoint; point != "" {
 		_ = os.MkdirAll(point, 0o755) //nolint:gosec // it fails on a dead mount, which the next one replaces; that reports all else
 	}
-	for _, t := range h.settings.Worker.Tiers {
-		if err := errors.Join(os.MkdirAll(filepath.Dir(t.Dir), 0o755), os.MkdirAll(t.Dir, 0o700)); err != nil { //nolint:gosec // the roles' user passes through
-			return errs.Wrap(err, "make cache directory", t.Dir)
+	for _, dir := range h.outerDirs() {
+		if err := errors.Join(os.MkdirAll(filepath.Dir(dir), 0o755), os.MkdirAll(dir, 0o700)); err != nil { //nolint:gosec // the roles' user passes through
+			return err
 		}
 	}
 	return nil
@@ -94,7 +109,7 @@ func (c children) prepare(context.Context) error {
 	if exists(unitFile(roleAgent)) && hasSystemd() {
 		return errs.Errorf(errs.Busy, "systemd runs the roles of this host").WithHint("leave out --foreground")
 	}
-	return c.h.makeDirs()
+	return errors.Join(c.h.makeDirs(), os.MkdirAll(filepath.Dir(c.h.settings.Gateway.UnixSocket), 0o755)) //nolint:gosec // for all users' programs
 }
 
 func (c children) start(ctx context.Context, u unit) error {

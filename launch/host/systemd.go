@@ -63,10 +63,9 @@ func (s systemd) prepare(ctx context.Context) error {
 	if key := filepath.Join(authorityDir, security.AuthorityKeyFile); exists(key) {
 		owned = append(owned, key)
 	}
-	for _, t := range s.h.settings.Worker.Tiers {
-		// A directory with other files stays as it is, and the worker refuses it.
-		if tier.Exists(t.Dir) || !hasEntries(t.Dir) {
-			owned = append(owned, t.Dir)
+	for _, dir := range s.h.outerDirs() {
+		if tier.Exists(dir) || !hasEntries(dir) { // other files may be the user's
+			owned = append(owned, dir)
 		}
 	}
 	// A cache of millions of files is walked only once.
@@ -86,15 +85,14 @@ func (s systemd) start(ctx context.Context, u unit) error {
 	if err != nil {
 		return err
 	}
-	var caches []string
-	for _, t := range s.h.settings.Worker.Tiers {
-		caches = append(caches, t.Dir)
-	}
+	dirs := slices.DeleteFunc(s.h.outerDirs(), func(dir string) bool {
+		return dir != u.dataDir && (u.role != "worker" || dir == s.h.settings.Master.DataDir)
+	})
 	name, verb := unitName(u.role), "start"
 	if u.changed {
 		verb = "restart"
 	}
-	if err := daemon.WriteFile(unitFile(u.role), []byte(unitText(u, exe, caches)), 0o644); err != nil {
+	if err := daemon.WriteFile(unitFile(u.role), []byte(unitText(u, exe, dirs)), 0o644); err != nil {
 		return err
 	}
 	if err := run(ctx, "systemctl", "enable", name); err != nil { // which reads the file anew
@@ -108,7 +106,7 @@ func (s systemd) start(ctx context.Context, u unit) error {
 }
 
 // unitText returns the packaged unit, made over for one process of this host.
-func unitText(u unit, exe string, caches []string) string {
+func unitText(u unit, exe string, dirs []string) string {
 	text := strings.ReplaceAll(packagedUnit, "%i", u.role)
 	if u.role == roleAgent || u.role == roleMount {
 		text, _, _ = strings.Cut(text, "\nUser=")
@@ -121,8 +119,8 @@ func unitText(u unit, exe string, caches []string) string {
 		text += "Type=exec\n"
 	case u.role == roleMount:
 		text += "[Unit]\nAfter=" + unitName("master") + " " + unitName("worker") + "\n"
-	case u.role == "worker" && len(caches) > 0:
-		text += "ReadWritePaths=" + quote(caches) + "\n[Unit]\nRequiresMountsFor=" + quote(caches) + "\n"
+	case len(dirs) > 0:
+		text += "ReadWritePaths=" + quote(dirs) + "\n[Unit]\nRequiresMountsFor=" + quote(dirs) + "\n"
 	}
 	return text
 }

@@ -92,6 +92,34 @@ life() {
 	userdel millrace
 }
 
+# joined PROGRAM: the services of init, which join makes too. This system has only loopback.
+joined() {
+	local init="$1 init --address 127.0.0.1 --config /test/shared.toml --secret /test/keys --mount '/mnt/100% \$HOME'"
+	local pids="systemctl show --value -p MainPID 'millrace*.service'"
+	echo "=== init by $1"
+	echo 'security.local_roots = ["/srv/data"]' >/test/shared.toml
+	echo secret >/test/keys
+	run "umask 077; $init --cache '/srv/a cache:1GiB'"
+	run 'test "$(systemctl is-enabled millrace@{master,worker,gateway,agent} millrace-mount | sort -u)" = enabled'
+	run 'test "$(stat -c %U /proc/$(systemctl show --value -p MainPID millrace@worker) /etc/millrace/secrets/keys | sort -u)" = millrace'
+	run 'millrace ufs add / file:///srv/data && millrace doctor'
+	run 'setpriv --reuid 65534 --regid 65534 --clear-groups cmp /mnt/100*/shard /srv/data/shard'
+	run "before=\$($pids); $init; test \"\$before\" = \"\$($pids)\""
+	run "$init --cache '/srv/a cache:2GiB' && millrace workers ls | grep '2.0 GiB'"
+	run 'exec 3</mnt/100*/shard; systemctl try-restart "millrace@*"; millrace remount /mnt/100*; cmp - /srv/data/shard <&3'
+	run "systemctl stop 'millrace*.service' && systemctl start millrace@{master,worker,gateway,agent} millrace-mount && cmp /mnt/100*/shard /srv/data/shard"
+	run 'millrace ufs add /scratch native: && ! millrace leave && millrace leave --force && ! systemctl is-active "millrace*.service"'
+	run "$init --cache '/srv/a cache:1GiB' && millrace ufs rm /scratch && millrace leave"
+	run '! find /etc/millrace /etc/systemd/system/{,*.wants/}millrace*service /var/lib/millrace "/srv/a cache" /mnt/100* ! -type d 2>/dev/null | grep .'
+}
+
+dpkg --extract /test/new/*.deb /root/clone
+joined /root/clone/usr/bin/millrace
+rm /usr/local/bin/millrace
+run 'dpkg --install /test/new/*.deb'
+joined millrace
+run 'dpkg --purge millrace && rm -rf /var/lib/millrace /var/cache/millrace && userdel millrace'
+
 life deb 'dpkg --install' 'dpkg --purge' '/var/cache/millrace/not a cache' # where a purge deletes
 life rpm 'rpm --upgrade --replacepkgs --nodeps' 'rpm --erase'
 touch /test/passed

@@ -72,7 +72,7 @@ func (m *machine) file(name string) string {
 func (m *machine) install(t *testing.T) *machine {
 	t.Helper()
 	m.mount, m.config = "/mnt/millrace", ""
-	m.run(t, `touch /usr/local/bin/millrace; mount --bind bin/millrace /usr/local/bin/millrace`)
+	m.run(t, `touch /usr/local/bin/millrace; mount --bind bin/millrace /usr/local/bin/millrace; mount --bind "$1" /var/lib`, t.TempDir()) // native files need a disk
 	return m
 }
 
@@ -238,7 +238,7 @@ func TestJoinedCluster(t *testing.T) {
 	// A host leaves, with its replicas, and nothing of it stays.
 	d.run(t, "cp -r /etc/millrace/security stolen; millrace leave")
 	d.until(t, "test -e /run/ended")
-	if left := d.run(t, "find /etc/millrace /var/lib/millrace /mnt -type f 2>/dev/null; pgrep -x millrace; millrace leave >/dev/null"); left != "" {
+	if left := d.run(t, "find /etc/millrace /var/lib/millrace /mnt -type f 2>/dev/null || :; pgrep -x millrace || :; millrace leave >/dev/null"); left != "" {
 		t.Errorf("these are left: %s", left)
 	}
 	d.refused(t, "removed from the cluster", "MILLRACE_SECURITY_DIR=$PWD/stolen millrace --masters 10.77.0.10:7760 ls /")

@@ -81,7 +81,8 @@ func (s *Service) Enroll(ctx context.Context, r *api.EnrollRequest) (*api.Enroll
 	if err := s.record(ctx, fsm.JoinHost{Host: fsm.Host{Name: r.GetName(), Role: r.GetRole(), Key: signed}, Trusted: trusted}, r.GetConfig()); err != nil {
 		return nil, err
 	}
-	reply := &api.EnrollReply{Certificates: certificates, Config: s.Raft.State().Hosts.Secrets[sharedConfig].Content}
+	st := s.Raft.State()
+	reply := &api.EnrollReply{Certificates: certificates, Config: st.Hosts.Secrets[sharedConfig].Content, ClusterId: st.ClusterID}
 	if role == security.Master && r.GetToken() != "" {
 		reply.AuthorityKey, err = os.ReadFile(filepath.Join(s.AuthorityDir, security.AuthorityKeyFile))
 	}

@@ -1,5 +1,3 @@
-//go:build full
-
 package setup
 
 import (
@@ -10,6 +8,7 @@ import (
 	"time"
 
 	"millrace/internal/security"
+	"millrace/internal/testmode"
 )
 
 const bindBucket = "millrace ufs add / s3://datasets --ufs-opt endpoint=http://10.77.0.2:9000 --ufs-opt credentials_file=/etc/millrace/secrets/keys"
@@ -20,6 +19,7 @@ func (m *machine) cutOff(t *testing.T, rng *rand.Rand, command, done string) {
 	for after := 20 * time.Millisecond; ; after += after/4 + time.Duration(rng.IntN(20))*time.Millisecond {
 		m.begin(t, command)
 		time.Sleep(after) // any moment will do
+		m.run(t, "test ! -e /run/ended")
 		finished := m.run(t, done+" && echo yes || true") != ""
 		if m.kill(t); finished {
 			return
@@ -32,12 +32,13 @@ func (m *machine) cutOff(t *testing.T, rng *rand.Rand, command, done string) {
 
 // TestCutOff kills init, join and leave with all their processes, again and again.
 func TestCutOff(t *testing.T) {
+	testmode.Long(t)
 	seed := rand.Uint64()
 	t.Log("seed", seed)
 	s, rng := newSite(t), rand.New(rand.NewPCG(seed, 0))
 	a, b, c := s.all[0], s.all[1], s.all[2]
 	const serves, first = "grep -q 'roles run until' /run/said", "millrace init --secret keys --config shared.toml"
-	a.run(t, `printf '\357\273\277[client]\r\nentry_cache = "32MiB"\r\n' >shared.toml`)
+	a.run(t, `printf '\357\273\277[client]\r\ncall_timeout = "31s"\r\n' >shared.toml`)
 	a.cutOff(t, rng, first, serves)
 	a.serve(t, first)
 	a.export(t, "/etc/millrace/master.token")
@@ -45,7 +46,7 @@ func TestCutOff(t *testing.T) {
 	for _, m := range []*machine{b, c} {
 		m.cutOff(t, rng, join, serves)
 		m.serve(t, join)
-		m.run(t, `millrace config show | grep 'client.entry_cache.*32MiB'`)
+		m.run(t, `millrace config show | grep 'client.call_timeout.*31s'`)
 	}
 	a.run(t, bindBucket)
 	const counts = `for what in hosts masters workers tokens access; do millrace $what ls | tail -n +2 | wc -l; done | xargs`
@@ -63,7 +64,7 @@ func TestCutOff(t *testing.T) {
 				t.Fatalf("%s never leaves", m.name)
 			}
 		}
-		if left := m.run(t, "find /etc/millrace /var/lib/millrace /var/cache/millrace /mnt -type f 2>/dev/null; pgrep -x millrace || true"); left != "" {
+		if left := m.run(t, "find /etc/millrace /var/lib/millrace /var/cache/millrace /mnt -type f 2>/dev/null || :; pgrep -x millrace || true"); left != "" {
 			t.Errorf("on %s these are left: %s", m.name, left)
 		}
 		if want := []string{"2 2 2 2 2", "1 1 1 2 1"}; i < len(want) {
@@ -79,6 +80,7 @@ func seconds(s float64) string { return strconv.FormatFloat(s, 'f', 3, 64) }
 
 // TestHostsThatWereAway has a cluster that was off for months, a host that is lost, and a new authority.
 func TestHostsThatWereAway(t *testing.T) {
+	testmode.Long(t)
 	s := joinedSite(t)
 	a, b, c, d, e := s.all[0], s.all[1], s.all[2], s.another(t, "d"), s.another(t, "e")
 	const join = "millrace join " + firstHost
@@ -130,5 +132,6 @@ func TestHostsThatWereAway(t *testing.T) {
 	d.readAll(t, s.files)
 	d.run(t, "millrace cat /scratch/f | cmp - copy")
 	c.refused(t, "holds the authority of another cluster", join+" <worker.token")
+	c.refused(t, "holds the data of another cluster", "rm -r /etc/millrace/ca; millrace init")
 	e.refused(t, "belongs to another cluster", "pkill -f '^millrace join'; until [ -e /run/ended ]; do sleep 0.1; done; "+join+" --client <worker.token")
 }
