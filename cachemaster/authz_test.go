@@ -152,18 +152,20 @@ func TestEveryMethodAndRole(t *testing.T) {
 		admins + " admin:/a":          "ChangeRule",
 		admins + " admin:/a write:/a": "OpenWrite Unreserve Edit RemoveFiles DiscardPending CreateSnapshot RemoveSnapshot StartCopy",
 		admins: "ImportAttributes AddUFS SetUFS RemoveUFS CheckUFS DrainWorker ForgetWorker AddMaster RemoveMaster TransferLeadership Backup Fsck Encode " +
-			"SetGrant ListGrants CreateToken RevokeToken ListTokens",
+			"SetGrant ListGrants CreateToken RevokeToken ListTokens RemoveHost PutSecret",
+		"":                           "SyncHost", // only the key of a joined host
 		loaders:                      "Free Sync PutList StartLoad RetryJob SetJob CancelJob RemoveSchedule",
 		readers:                      "Stat List Locate Usage Expire CachedAt Xattrs Forward RulesAt GetJob WatchJob JobFailures Copies ListLocks Flush ListPending ListSnapshots",
 		readers + " worker admin:/b": "Acquire Renew RenewLeases Release SetLock TestLock WaitSnapshot",
 
-		readers + " worker admin:/b client": "Status Watch ReportClient Leader ListMasters ListUFS ListJobs ListSchedules ListRules Follow GetPass Activity ListReaders GetProgress " +
+		readers + " worker admin:/b client": "Status Watch ReportClient Leader ListMasters ListUFS ListJobs ListSchedules ListRules Follow GetPass Activity ListReaders GetProgress ListHosts " +
 			"Lookup ReadDir InodeXattrs Change FindNext Space ListKept DiscardKept", // which are authorized by their inodes
 	} {
 		for name := range strings.FieldsSeq(names) {
 			allowed[name] = strings.Fields(who)
 		}
 	}
+	allowed["Enroll"] = append([]string{"nameless"}, allowed["Status"]...) // which asks for a join token
 	methods := masterMethods()
 	if d := cmp.Diff(slices.Sorted(maps.Keys(methods)), authz.Methods()); d != "" {
 		t.Fatalf("the guard's table (-API +table):\n%s", d)

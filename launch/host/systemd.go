@@ -13,6 +13,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"millrace/internal/daemon"
 	"millrace/internal/errs"
@@ -98,6 +99,9 @@ func (s systemd) start(ctx context.Context, u unit) error {
 	if err := run(ctx, "systemctl", "enable", name); err != nil { // which reads the file anew
 		return err
 	}
+	defer time.AfterFunc(callRetry.Std(), func() {
+		s.h.Log.WarnContext(ctx, "still waiting to start the "+u.role, "see", "journalctl --unit "+name)
+	}).Stop()
 	if err := run(ctx, "systemctl", verb, name); err != nil {
 		said, _ := exec.CommandContext(ctx, "journalctl", "--unit", name, "--identifier", "millrace", "--lines", "3", "--output", "cat").Output() // it only explains
 		return fmt.Errorf("%w\n%s", err, bytes.TrimSpace(said))

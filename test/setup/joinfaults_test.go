@@ -24,7 +24,7 @@ func (m *machine) cutOff(t *testing.T, rng *rand.Rand, command, done string) {
 		if m.kill(t); finished {
 			return
 		}
-		if after > waitTimeout {
+		if after > waitTimeout/4 {
 			t.Fatalf("%s never finishes", command)
 		}
 	}

@@ -172,7 +172,10 @@ func (s *Service) AddMaster(ctx context.Context, r *api.AddMasterRequest) (*api.
 			WithHint("start it with its own id, the group's voters, and the addresses of the masters (cluster.masters)")
 	}
 	if a.GetEmpty() {
-		return nil, errs.E(errs.Unavailable, "add master", id, errors.New("it is about to begin"))
+		if member { // it was stopped before it got the log, and waits for its removal; it has never voted
+			err = s.Node.Remove(id)
+		}
+		return nil, cmp.Or[error](err, errs.E(errs.Unavailable, "add master", id, errors.New("it is about to begin")))
 	}
 	if !member {
 		if err := s.Node.AddNonvoter(id, a.GetRaft()); err != nil {
