@@ -236,12 +236,12 @@ linters:
           allow: [millrace/fuse, millrace/client, millrace/block$, millrace/internal/]
         internal:
           list-mode: lax
-          files: ["${config-path}/internal/**", "!**/internal/rpcconn/**", "!**/internal/rpcerr/**", "!**/internal/longcall/**", "!**/internal/testenv/**"]
+          files: ["${config-path}/internal/**", "!**/internal/rpcconn/**", "!**/internal/rpcerr/**", "!**/internal/longcall/**", "!**/internal/leader/**", "!**/internal/testenv/**"]
           deny: [{pkg: millrace, desc: internal imports no other top folder}]
           allow: [millrace/internal/]
         internal-grpc:
           list-mode: lax
-          files: ["**/internal/rpcconn/**", "**/internal/rpcerr/**", "**/internal/longcall/**"]
+          files: ["**/internal/rpcconn/**", "**/internal/rpcerr/**", "**/internal/longcall/**", "**/internal/leader/**"]
           deny: [{pkg: millrace, desc: of the other top folders they know only api}]
           allow: [millrace/internal/, millrace/api$]
 

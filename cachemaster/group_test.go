@@ -321,6 +321,19 @@ func TestAddAndRemove(t *testing.T) {
 	}
 }
 
+// TestAddWasCutOff adds a master that had got a place in the group, but no log.
+func TestAddWasCutOff(t *testing.T) {
+	t.Parallel()
+	g := newGroup(t, 1, 2)
+	g.startAll(1)
+	_, l := g.leader()
+	must.OK(t, l.m.node.AddNonvoter("m1", g.deps[1].Raft.Addr().String()))
+	g.start(1)
+	g.awaitState("m1", masterEmpty)
+	g.add("m1")
+	g.awaitState("m1", masterFollower)
+}
+
 // TestAddedMasterLeads: one that is elected before the next answer to its
 // announcement, which says that it was added, serves at once.
 func TestAddedMasterLeads(t *testing.T) {

@@ -236,7 +236,7 @@ func (m *instance) serverDeps() rpc.Deps {
 		Raft: m.raft, Store: m.store, Namespace: m.ns, Editor: m.editor, Modes: m.modes, DirTimes: m.dirTimes,
 		Members: m.members, Workers: m.workers, Blocks: m.blocks, History: m.history, Counters: m.counters, Calls: m.calls,
 		Hosts: m.hosts, Group: m.group, Integrity: m.integrity, Mounts: m.mounts, Rules: m.rules, Jobs: m.jobs, Invalidations: m.invalidations, Native: m.native, Snapshots: m.snapshots,
-		Access:         &authz.Service{Raft: m.raft, Leases: m.dirLeases, Security: m.deps.Security, Now: m.clock.Now},
+		Access:         &authz.Service{Raft: m.raft, Leases: m.dirLeases, Invalidate: m.invalidations.Rebound, Security: m.deps.Security, Now: m.clock.Now},
 		WholeFileLimit: int64(m.cfg.WholeFileLimit), Security: m.deps.Security, Now: m.clock.Now,
 	}
 }

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
 	"path/filepath"
 	"slices"
 
@@ -30,11 +29,8 @@ import (
 // DraftsFolder is the name of the directory of drafts in a cache or data directory.
 const DraftsFolder = "drafts"
 
-// HasRecoveryFiles reports whether a cache or data directory holds files that could not be stored.
-func HasRecoveryFiles(dir string) bool {
-	names, _ := os.ReadDir(durable.RecoveryDirIn(filepath.Join(dir, DraftsFolder))) // what is not there has none
-	return len(names) > 0
-}
+// Unstored reports whether a cache or data directory has drafts, and files that could not be stored.
+func Unstored(dir string) (drafts, kept bool) { return durable.Holds(filepath.Join(dir, DraftsFolder)) }
 
 const draftsShare = 10 // of the space, by default: one in so many
 

@@ -2,6 +2,8 @@ package durable
 
 import (
 	"errors"
+	"io/fs"
+	"os"
 	"path/filepath"
 )
 
@@ -12,10 +14,16 @@ const (
 )
 
 // RecoveryDir returns the directory of the drafts that are kept.
-func (s *Store) RecoveryDir() string { return RecoveryDirIn(s.cfg.Dir) }
+func (s *Store) RecoveryDir() string { return filepath.Join(s.cfg.Dir, recoveryFolder) }
 
-// RecoveryDirIn is Store.RecoveryDir for a Config.Dir.
-func RecoveryDirIn(dir string) string { return filepath.Join(dir, recoveryFolder) }
+// Holds reports whether a Config.Dir has drafts, and files that are kept for recovery.
+func Holds(dir string) (drafts, kept bool) {
+	has := func(dir string) bool {
+		found, _ := fs.Glob(os.DirFS(dir), "*"+journalSuffix) // the pattern is valid
+		return len(found) > 0
+	}
+	return has(dir), has(filepath.Join(dir, recoveryFolder))
+}
 
 // Rescue makes a draft of a small file that exists nowhere else. For that the capacity may be
 // exceeded by a sixteenth, since large files fill it just when the under-store is away.

@@ -66,6 +66,9 @@ func ownAddressText(w daemon.Way) string {
 // Either would bootstrap no cluster, or a second one.
 func (s *Settings) checkVoters(ctx context.Context) error {
 	c := &s.Master
+	if c.Join {
+		return nil
+	}
 	if len(c.Voters) == 0 {
 		all := routesTo(ctx, s.Cluster.Masters)
 		own := func(w route) bool { return w.Here() && !w.To.IsLoopback() && samePort(w.address, c.Listen) }

@@ -16,37 +16,38 @@ func TestHosts(t *testing.T) {
 	t.Parallel()
 	file := filepath.Join(t.TempDir(), "s.db")
 	s := open(t, file)
-	join := func(name, key string) Command { return Command{JoinHost: &JoinHost{Host: Host{Name: name, Role: "worker", Key: key}}} }
+	join := func(name, key string) Command {
+		return Command{JoinHost: &JoinHost{Host: Host{Name: name, Role: "worker", Key: key}}}
+	}
 	remove := func(name, key string, at int64) Command {
 		return Command{RemoveHost: &RemoveHost{Host: Host{Name: name, Role: "worker", Key: key}, AtMillis: at, UntilMillis: at + 90}}
 	}
 	var stored bytes.Buffer
 	for i, step := range []struct {
-		Command
-
-		want errs.Kind
+		command Command
+		want    errs.Kind
 	}{
-		{Command: join("a", "1")},
-		{Command: Command{SetGrant: &SetGrant{Name: "a", Grant: Grant{Path: "/"}}}},
-		{Command: join("a", "1")}, // which does not bring the grant back
+		{command: join("a", "1")},
+		{command: Command{SetGrant: &SetGrant{Name: "a", Grant: Grant{Path: "/"}}}},
+		{command: join("a", "1")}, // which does not bring the grant back
 		{join("a", "2"), errs.Exists},
-		{Command: Command{CreateToken: &Token{ID: "T", Name: "ann"}}},
-		{Command: Command{CreateToken: &Token{ID: "J", Join: "worker"}}},
+		{command: Command{CreateToken: &Token{ID: "T", Name: "ann"}}},
+		{command: Command{CreateToken: &Token{ID: "J", Join: "worker"}}},
 		{join("ann", "2"), errs.Exists},
-		{Command: Command{RegisterMaster: &Master{ID: "m0"}}},
+		{command: Command{RegisterMaster: &Master{ID: "m0"}}},
 		{join("m0", "2"), errs.Exists},
-		{Command: Command{JoinHost: &JoinHost{Host: Host{Name: "m0", Role: "master", Key: "0"}, Trusted: true}}},
-		{Command: join("b", "2")},
-		{Command: remove("b", "2", 10)},
+		{command: Command{JoinHost: &JoinHost{Host: Host{Name: "m0", Role: "master", Key: "0"}, Trusted: true}}},
+		{command: join("b", "2")},
+		{command: remove("b", "2", 10)},
 		{join("other", "2"), errs.Permission},
-		{Command: join("b", "3")},
-		{Command: remove("b", "2", 20)}, // a repetition, which must not hit the new b
-		{Command: join("c", "4")},
-		{Command: remove("c", "4", 100)}, // when the certificates of 2 have expired
+		{command: join("b", "3")},
+		{command: remove("b", "2", 20)}, // a repetition, which must not hit the new b
+		{command: join("c", "4")},
+		{command: remove("c", "4", 100)}, // when the certificates of 2 have expired
 		{Command{PutSecret: &Secret{Name: "keys"}}, errs.NotFound},
-		{Command: Command{PutSecret: &Secret{Name: "keys", Content: []byte("sealed")}}},
+		{command: Command{PutSecret: &Secret{Name: "keys", Content: []byte("sealed")}}},
 	} {
-		log := entries(t, uint64(i+1), step.Command)[0]
+		log := entries(t, uint64(i+1), step.command)[0]
 		if err := s.Apply(log).(Result).Err; (err == nil) != (step.want == 0) || errs.KindOf(err) != step.want {
 			t.Fatalf("step %d: %v, want %v", i, err, step.want)
 		}

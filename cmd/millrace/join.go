@@ -183,7 +183,8 @@ func printHost(w io.Writer, r host.Running) error {
 
 // printHowToJoin shows the tokens themselves only on a terminal, since any other output may be a log.
 func printHowToJoin(w io.Writer, r host.Running) error {
-	text := "\nTo add a host, run one of these on it as root. Three masters are enough for a cluster.\n"
+	var text strings.Builder
+	text.WriteString("\nTo add a host, run one of these on it as root. Three masters are enough for a cluster.\n")
 	for _, role := range []security.Role{security.Master, security.Worker} {
 		file := host.TokenFile(role)
 		source := "ssh root@" + hostOf(r.Cluster.Masters[0]) + " millrace hosts token " + string(role)
@@ -193,9 +194,9 @@ func printHowToJoin(w io.Writer, r host.Running) error {
 				source = "echo " + strings.TrimSpace(string(token))
 			}
 		}
-		text += "    " + source + " | millrace join " + r.Cluster.Masters[0] + map[security.Role]string{security.Master: " --master"}[role] + "\n"
+		fmt.Fprintf(&text, "    %s | millrace join %s%s\n", source, r.Cluster.Masters[0], map[security.Role]string{security.Master: " --master"}[role])
 	}
-	_, err := io.WriteString(w, text+"Tokens are valid for a day; `millrace hosts token` makes more. Bind a bucket with `millrace ufs add / s3://BUCKET`.\n")
+	_, err := io.WriteString(w, text.String()+"Tokens are valid for a day; `millrace hosts token` makes more. Bind a bucket with `millrace ufs add / s3://BUCKET`.\n")
 	return err
 }
 
@@ -218,7 +219,7 @@ only master. On the last host, it deletes the cluster.`,
 				return err
 			}
 			kept, err := h.Leave(cmd.Context(), force, func(cl *client.Client, ids []string) error {
-				return awaitDrained(cmd.Context(), a.printer, cl.Status, ids)
+				return followDrain(cmd.Context(), a.printer, cl, ids)
 			})
 			if err != nil {
 				return err
@@ -232,6 +233,22 @@ only master. On the last host, it deletes the cluster.`,
 	}
 	c.Flags().BoolVar(&force, "force", false, "do not ask the masters, and keep the data; finish with \"hosts rm\" on another host")
 	return c
+}
+
+// followDrain is awaitDrained without an end, which says at times what it waits for.
+func followDrain(ctx context.Context, out *printer, cl *client.Client, ids []string) error {
+	for limit := 5 * time.Second; ; limit = time.Minute {
+		within, cancel := context.WithTimeout(ctx, limit)
+		err := awaitDrained(within, out, cl.Status, ids)
+		cancel()
+		switch {
+		case ctx.Err() != nil:
+			return errs.Errorf(errs.Canceled, "the worker is still drained").WithHint("run this again, or stay by `millrace workers undrain " + strings.Join(ids, " ") + "`")
+		case err == nil:
+			return nil
+		}
+		out.warn(err)
+	}
 }
 
 func newAgentCommand(a *app) *cobra.Command {

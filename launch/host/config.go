@@ -24,6 +24,7 @@ import (
 	"millrace/internal/security"
 	"millrace/launch"
 	"millrace/launch/internal/up"
+	"millrace/tier"
 )
 
 const configHead = `# This host's part in its cluster, as "millrace init" or "join" wrote it. You may add any key that
@@ -31,14 +32,17 @@ const configHead = `# This host's part in its cluster, as "millrace init" or "jo
 
 `
 
-// defaultConfig is what a joined host has in place of the defaults of a single one.
-var defaultConfig = fmt.Sprintf(`
+// defaultConfig returns what a joined host has in place of the defaults of a single one. Its mount
+// is there before any under-store, and must be able to write to those that are bound later.
+func defaultConfig() []byte {
+	return fmt.Appendf(nil, `
 security.mode = "required"
 master = {data_dir = "%[1]s/master", listen = "0.0.0.0:%[2]d", raft_listen = "0.0.0.0:%[3]d"}
 worker = {data_dir = "%[1]s/worker", listen = "0.0.0.0:%[4]d", data_listen = "0.0.0.0:%[5]d"}
 gateway = {data_dir = "%[1]s/gateway", unix_socket = "/run/millrace/gateway.sock"}
-fuse = {data_dir = "%[1]s/mount", mount_point = "/mnt/millrace"}
+fuse = {data_dir = "%[1]s/mount", mount_point = "/mnt/millrace", write = "on"}
 `, stateDir, launch.PortMaster, launch.PortRaft, launch.PortWorker, launch.PortData)
+}
 
 // document is a configuration file with only the keys that it sets, by section.
 type document map[string]map[string]any
@@ -84,18 +88,26 @@ func parse(data []byte) (*launch.Settings, error) {
 // before; nil if there were none.
 func (h *Host) configure(ctx context.Context, p Plan, shared []byte) (old *launch.Settings, _ error) {
 	data, s, err := h.plan(ctx, p, shared)
-	if old = h.settings; err != nil || reflect.DeepEqual(old, s) {
+	if old = h.settings; err != nil || same(old, s) {
 		return old, err
+	}
+	for _, t := range cmp.Or(old, s).Worker.Tiers {
+		if !slices.ContainsFunc(s.Worker.Tiers, func(kept tier.Config) bool { return kept.Dir == t.Dir }) {
+			h.Log.WarnContext(ctx, "a cache directory is no longer used, and may be deleted", "dir", t.Dir)
+		}
 	}
 	h.settings = s
 	return old, daemon.WriteFile(ConfigFile, data, 0o644)
 }
 
+// same compares settings, or sections of them, as they were read from a file.
+func same(a, b any) bool { return reflect.DeepEqual(a, b) }
+
 // plan returns the configuration: the defaults, then what ConfigFile has, then shared, then p and its Config.
 func (h *Host) plan(ctx context.Context, p Plan, shared []byte) ([]byte, *launch.Settings, error) {
 	have, err := os.ReadFile(ConfigFile)
 	d := document{}
-	if err = errors.Join(unlessAbsent(err), d.add([]byte(defaultConfig)), d.add(have), d.add(shared), d.add(p.Config)); err != nil {
+	if err = errors.Join(unlessAbsent(err), d.add(defaultConfig()), d.add(have), d.add(shared), d.add(p.Config)); err != nil {
 		return nil, nil, err
 	}
 	_, s, err := d.render()
@@ -136,6 +148,9 @@ func (d document) follow(p Plan, s *launch.Settings) error {
 	if p.Address != "" {
 		d["master"]["advertise_grpc"], d["master"]["advertise_raft"] = withPortOf(p.Address, s.Master.Listen), withPortOf(p.Address, s.Master.RaftListen)
 		d["worker"]["advertise_host"] = p.Address
+		if p.Master == "" && len(s.Cluster.Masters) == 1 { // the only master, whose address may have been wrong
+			d.section("cluster")["masters"] = []any{d["master"]["advertise_grpc"]}
+		}
 	}
 	if p.Mount != nil {
 		d["fuse"]["mount_point"] = *p.Mount
@@ -189,7 +204,7 @@ func ForUser(src *config.Sources) (err error) {
 	if err := all.add(src.Data); err != nil {
 		return errs.E(errs.Invalid, "read", src.File, err)
 	}
-	d := document{"cluster": all["cluster"], "client": all["client"], "security": {"mode": security.Required}}
+	d := document{"cluster": all["cluster"], "client": all["client"], "master": {"join": true}, "security": {"mode": security.Required}}
 	home, err := launch.Absolute(security.DefaultConfig().Dir)
 	if err != nil || !exists(filepath.Join(home, security.AuthorityFile)) {
 		d["security"]["dir"] = securityDir

@@ -38,7 +38,7 @@ func TestDocument(t *testing.T) {
 	cache.Dir, cache.Capacity = "/mnt/it's", 1<<30+1
 	p := Plan{Name: "b", Master: "a:7760", Address: "fd00::2", Role: security.Worker, Mount: &mount, Caches: []tier.Config{cache}}
 	d := document{}
-	must.OK(t, d.add([]byte(defaultConfig)))
+	must.OK(t, d.add(defaultConfig()))
 	must.OK(t, d.add([]byte("\ufeffmaster.listen = ':8860'\r\nsecurity = {local_roots = ['/srv'], local_users = ['1001=ann']}\r\n")))
 	for range 2 {
 		_, s, err := d.render()

@@ -93,7 +93,7 @@ func (h *Host) insist(ctx context.Context, what string, step func() error, passi
 			return err
 		}
 		if time.Since(began) > callRetry.Std() {
-			tell.Do(func() { h.Log.WarnContext(ctx, "still waiting to "+what, "error", err) })
+			tell.Do(func() { h.Log.WarnContext(ctx, "still waiting", "to", what, "error", err) })
 		}
 	}
 }

@@ -1,13 +1,13 @@
 package host
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
 	"log/slog"
 	"os"
 	"path/filepath"
-	"reflect"
 	"syscall"
 
 	"golang.org/x/sync/errgroup"
@@ -119,7 +119,7 @@ func (h *Host) prepare(p *Plan) error {
 	}
 	syscall.Umask(0o022) // the roles' user reads the certificates, and all users read the configuration
 	for _, dir := range []string{Dir, securityDir, SecretsDir} {
-		if err := os.MkdirAll(dir, 0o755); err != nil { //nolint:gosec // secrets have modes of their own
+		if err := os.MkdirAll(dir, 0o755); err != nil { // secrets have modes of their own
 			return err
 		}
 		if info, err := os.Stat(dir); err == nil && info.Mode()&0o001 == 0 {
@@ -136,7 +136,7 @@ func (h *Host) checkRunning(ctx context.Context, p Plan) error {
 	if h.settings == nil || !h.settings.Master.Join || p.Role != ownRole() || h.checkCluster(ctx, p.Master) != nil {
 		return busy
 	}
-	if _, s, err := h.plan(ctx, p, nil); err != nil || !reflect.DeepEqual(s, h.settings) || !haveSecrets(p.Secrets) {
+	if _, s, err := h.plan(ctx, p, nil); err != nil || !same(s, h.settings) || !haveSecrets(p.Secrets) {
 		return busy
 	}
 	return p.Ready(Running{Settings: h.settings, Role: p.Role})
@@ -188,11 +188,11 @@ func enrollByToken(ctx context.Context, p Plan) (shared []byte, _ error) {
 	}
 	authority, err := security.FetchAuthority(ctx, p.Master, token.Authority)
 	if errors.Is(err, errs.Permission) {
-		return nil, errs.E(errs.Permission, "", "", err).WithHint("the token is of another cluster, or the address is wrong")
+		return nil, errs.E(errs.Permission, "", "", err).WithHint("the token is of another cluster, or the address is not that of a master")
 	} else if err != nil {
 		return nil, err
 	}
-	if own, err := security.OpenAuthority(authorityDir); err == nil && string(own.Certificate()) != string(authority) {
+	if own, err := security.OpenAuthority(authorityDir); err == nil && !bytes.Equal(own.Certificate(), authority) {
 		return nil, errs.Errorf(errs.Invalid, "%s holds the authority of another cluster", authorityDir).
 			WithHint("if that cluster is gone, remove the directory, and " + stateDir)
 	}
@@ -204,7 +204,7 @@ func enrollByToken(ctx context.Context, p Plan) (shared []byte, _ error) {
 		return nil, errOtherData
 	}
 	if p.Role == security.Master {
-		err = errors.Join(os.MkdirAll(authorityDir, 0o755), //nolint:gosec // the key has a mode of its own
+		err = errors.Join(os.MkdirAll(authorityDir, 0o755), // the key has a mode of its own
 			writeSecret(filepath.Join(authorityDir, security.AuthorityKeyFile), reply.GetAuthorityKey()),
 			daemon.WriteFile(filepath.Join(authorityDir, security.AuthorityFile), authority, 0o644))
 	}
@@ -283,8 +283,19 @@ func (h *Host) start(ctx context.Context, s services, old *launch.Settings, with
 	return nil
 }
 
+// isOnlyMaster reports whether the configuration knows no master on another host.
+func (h *Host) isOnlyMaster(ctx context.Context) bool {
+	masters := h.settings.Cluster.Masters
+	way, err := daemon.FindWay(ctx, masters[0])
+	return len(masters) == 1 && err == nil && way.Here()
+}
+
 // startMaster returns when the master serves, which a new one does once it is added to the group.
 func (h *Host) startMaster(ctx context.Context, s services, u unit) error {
+	if h.settings.Master.Join && !hasEntries(u.dataDir) && h.isOnlyMaster(ctx) {
+		return errs.Errorf(errs.NotFound, "the cluster's only master has lost %s", u.dataDir).
+			WithHint("run `millrace masters restore BACKUP` first, or give the cluster up by `millrace leave --force`")
+	}
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { return errs.Wrap(s.start(ctx, u), "start the master", "") })
 	g.Go(func() error {
@@ -293,7 +304,7 @@ func (h *Host) startMaster(ctx context.Context, s services, u unit) error {
 			return err
 		}
 		add := func() error { return cl.AddMaster(ctx, h.name()) }
-		return errors.Join(h.insist(ctx, "add this master to the group", add, errs.NotFound, errs.Unavailable, errs.Timeout), cl.Close())
+		return errors.Join(h.insist(ctx, "add this master to the group; the others must reach its ports at its --address", add, errs.NotFound, errs.Unavailable, errs.Timeout), cl.Close())
 	})
 	return g.Wait()
 }

@@ -13,6 +13,7 @@ import (
 
 	"millrace/cacheworker"
 	"millrace/client"
+	"millrace/fuse"
 	"millrace/gateway/health"
 	"millrace/internal/daemon"
 	"millrace/internal/errs"
@@ -41,21 +42,26 @@ func (h *Host) Leave(ctx context.Context, force bool, awaitDrained func(*client.
 	if err := h.stop(ctx); err != nil {
 		return nil, err
 	}
-	if exists(leavingFile) && h.settings != nil {
+	if exists(leavingFile) && h.settings != nil && !force {
 		if err := h.deleteData(); err != nil {
 			return nil, err
 		}
 	}
-	if h.settings != nil {
+	return h.removeFiles(ctx)
+}
+
+// removeFiles removes the mount point, and what is in Dir. It returns the directories that are left with data.
+func (h *Host) removeFiles(ctx context.Context) (kept []string, _ error) {
+	files := []string{authorityDir, TokenFile(security.Worker), TokenFile(security.Master), SecretsDir, securityDir, leavingFile, ConfigFile}
+	if s := h.settings; s != nil {
 		kept = slices.DeleteFunc(h.dataDirs(), func(dir string) bool { return !hasEntries(dir) })
-		_ = os.Remove(h.settings.FUSE.MountPoint) // if it is empty
-	}
-	// A master's state is of use only with its authority.
-	files := []string{TokenFile(security.Worker), TokenFile(security.Master), SecretsDir, securityDir, leavingFile, ConfigFile}
-	if h.settings != nil && slices.Contains(kept, h.settings.Master.DataDir) && exists(authorityDir) {
-		kept = append(kept, authorityDir)
-	} else {
-		files = slices.Insert(files, 0, authorityDir)
+		if slices.Contains(kept, s.Master.DataDir) && exists(authorityDir) { // a master's state is of use only with its authority
+			kept, files = append(kept, authorityDir), files[1:]
+		}
+		if _, err := os.ReadDir(s.FUSE.MountPoint); errors.Is(err, syscall.ENOTCONN) { // its process was killed
+			_ = fuse.Unmount(ctx, s.FUSE.MountPoint, true) // a dead mount is no reason to stay
+		}
+		_ = syscall.Rmdir(s.FUSE.MountPoint) // if it is empty
 	}
 	for _, file := range files {
 		if err := os.RemoveAll(file); err != nil {
@@ -67,7 +73,7 @@ func (h *Host) Leave(ctx context.Context, force bool, awaitDrained func(*client.
 
 // withdraw does the steps that need the masters.
 func (h *Host) withdraw(ctx context.Context, awaitDrained func(*client.Client, []string) error) error {
-	if err := h.sync(ctx); errors.Is(err, errs.Permission) {
+	if err := errors.Join(h.renewOwn(), h.sync(ctx)); errors.Is(err, errs.Permission) {
 		h.Log.WarnContext(ctx, "the cluster has let go of this host already", "reason", err)
 		return nil
 	} else if err != nil {
@@ -105,7 +111,10 @@ func (h *Host) withdraw(ctx context.Context, awaitDrained func(*client.Client, [
 				return err
 			}
 		}
-		return c.deny(ctx, h.name())
+		if err := c.deny(ctx, h.name()); !errors.Is(err, errs.Permission) { // which a repeated call gets, once it has succeeded
+			return err
+		}
+		return nil
 	})
 }
 
@@ -115,15 +124,32 @@ func (h *Host) checkLeaving(ctx context.Context, cl *client.Client, self Member,
 	if err != nil {
 		return err
 	}
+	runs := slices.ContainsFunc(st.Workers, func(w client.WorkerStatus) bool {
+		return slices.Contains(self.Workers, w.ID) && (w.State == "live" || w.State == "draining")
+	})
+	if err := h.checkStored(runs); err != nil {
+		return err
+	}
 	switch {
-	case slices.ContainsFunc(h.dataDirs(), cacheworker.HasRecoveryFiles):
-		return errs.Errorf(errs.Busy, "this host's worker keeps files that could not be stored").WithHint("see `millrace recovery ls`")
+	case hosts == 1 && (len(st.Masters) > 1 || len(st.Workers) > len(self.Workers)):
+		return errs.Errorf(errs.Busy, "this is the last joined host, but the cluster has masters or workers that were set up by hand").WithHint("remove those first")
 	case hosts == 1 && health.HasNative(st):
 		return errs.Errorf(errs.Busy, "this is the last host of a cluster with native or write-back files").
 			WithHint("unbind those with `millrace ufs rm`, or keep them on this host with --force")
 	case hosts > 1 && len(st.Masters) == 1 && st.Masters[0].ID == self.Name:
 		return errs.Errorf(errs.Busy, "this host has the only master of %d hosts", hosts).
 			WithHint("run `millrace join --master` on another, or have the others leave first")
+	}
+	return nil
+}
+
+// checkStored refuses a worker that has the only copy of written files. The drafts of one that runs may still be stored.
+func (h *Host) checkStored(runs bool) error {
+	for _, dir := range h.dataDirs() {
+		if drafts, kept := cacheworker.Unstored(dir); kept || drafts && !runs {
+			return errs.Errorf(errs.Busy, "%s has written files that were not stored", dir).
+				WithHint("while this host's roles run, see `millrace recovery ls`; --force leaves, and keeps them")
+		}
 	}
 	return nil
 }
@@ -156,6 +182,9 @@ func (h *Host) stop(ctx context.Context) error {
 // deleteData empties the caches, and the data directories that are at their default places. Others may hold
 // the user's files too.
 func (h *Host) deleteData() error {
+	if err := h.checkStored(false); err != nil {
+		return errors.Join(err, os.RemoveAll(leavingFile))
+	}
 	s := h.settings
 	failed := tier.Remove(cmp.Or(s.Worker.MemoryDir, memtier.DefaultDir(s.Worker.DataDir)))
 	for _, t := range s.Worker.Tiers {

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
-	"reflect"
 	"slices"
 	"strings"
 
@@ -39,7 +38,7 @@ func unitsOf(s, old *launch.Settings, role security.Role) (all []unit) {
 	old = cmp.Or(old, s)
 	add := func(u unit, now, before any) {
 		u.args = append([]string{"--config", ConfigFile}, u.args...)
-		u.changed = !reflect.DeepEqual(now, before) || !reflect.DeepEqual(s.Security, old.Security)
+		u.changed = !same(now, before) || !same(s.Security, old.Security)
 		all = append(all, u)
 	}
 	if role == security.Master {
@@ -84,10 +83,10 @@ func (h *Host) outerDirs() []string { return slices.DeleteFunc(h.dataDirs(), inS
 // makeDirs makes outerDirs and the mount point.
 func (h *Host) makeDirs() error {
 	if point := h.settings.FUSE.MountPoint; point != "" {
-		_ = os.MkdirAll(point, 0o755) //nolint:gosec // it fails on a dead mount, which the next one replaces; that reports all else
+		_ = os.MkdirAll(point, 0o755) // it fails on a dead mount, which the next one replaces; that reports all else
 	}
 	for _, dir := range h.outerDirs() {
-		if err := errors.Join(os.MkdirAll(filepath.Dir(dir), 0o755), os.MkdirAll(dir, 0o700)); err != nil { //nolint:gosec // the roles' user passes through
+		if err := errors.Join(os.MkdirAll(filepath.Dir(dir), 0o755), os.MkdirAll(dir, 0o700)); err != nil { // the roles' user passes through
 			return err
 		}
 	}
@@ -109,7 +108,7 @@ func (c children) prepare(context.Context) error {
 	if exists(unitFile(roleAgent)) && hasSystemd() {
 		return errs.Errorf(errs.Busy, "systemd runs the roles of this host").WithHint("leave out --foreground")
 	}
-	return errors.Join(c.h.makeDirs(), os.MkdirAll(filepath.Dir(c.h.settings.Gateway.UnixSocket), 0o755)) //nolint:gosec // for all users' programs
+	return errors.Join(c.h.makeDirs(), os.MkdirAll(filepath.Dir(c.h.settings.Gateway.UnixSocket), 0o755)) // for all users' programs
 }
 
 func (c children) start(ctx context.Context, u unit) error {
@@ -131,8 +130,7 @@ func (c children) start(ctx context.Context, u unit) error {
 	c.group.Start(ctx, u.role, p.Run)
 	ctx, release := c.group.Bound(ctx)
 	defer release()
-	err = c.h.insist(ctx, "start the "+u.role, func() error { return notReady(p.Ready()) }, errs.Unavailable)
-	if err != nil {
+	if c.h.insist(ctx, "start the "+u.role, func() error { return notReady(p.Ready()) }, errs.Unavailable) != nil { //nolint:contextcheck // it has a timeout
 		return context.Cause(ctx)
 	}
 	return nil

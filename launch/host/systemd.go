@@ -100,7 +100,7 @@ func (s systemd) start(ctx context.Context, u unit) error {
 		return err
 	}
 	defer time.AfterFunc(callRetry.Std(), func() {
-		s.h.Log.WarnContext(ctx, "still waiting to start the "+u.role, "see", "journalctl --unit "+name)
+		s.h.Log.WarnContext(ctx, "still waiting", "to", "start the "+u.role, "see", "journalctl --unit "+name)
 	}).Stop()
 	if err := run(ctx, "systemctl", verb, name); err != nil {
 		said, _ := exec.CommandContext(ctx, "journalctl", "--unit", name, "--identifier", "millrace", "--lines", "3", "--output", "cat").Output() // it only explains

@@ -99,6 +99,7 @@ func (m *machine) sh(ctx context.Context, script string, args ...string) ([]byte
 		"GORACE=" + os.Getenv("GORACE"),
 		"PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin", "HOME=/root", "AWS_EC2_METADATA_DISABLED=true",
 	}
+	cmd.WaitDelay = waitTimeout // a script that hangs outlives nsenter, and keeps the pipes
 	var stdout, stderr bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &stdout, &stderr
 	if err := cmd.Run(); err != nil {

@@ -166,6 +166,9 @@ func TestJoinedCluster(t *testing.T) {
 		m.readAll(t, s.files)
 	}
 	content(t, b)
+	if warnings := b.run(t, "millrace config check /etc/millrace/host.toml 2>&1"); warnings != "" {
+		t.Error(warnings)
+	}
 
 	// A second run changes nothing, and needs no token.
 	before := a.state(t) + b.state(t)
@@ -214,6 +217,11 @@ func TestJoinedCluster(t *testing.T) {
 	d.refused(t, "d may not administer /", `millrace workers drain "$(millrace hosts ls | awk '$1 == "b" {print $3}')"`)
 	a.run(t, "millrace access grant d write /scratch")
 	d.run(t, "millrace cat /images/a >copy; millrace put copy /scratch/f")
+	// This mount is older than all under-stores.
+	a.run(t, "millrace ufs set / write=through")
+	b.refused(t, "Read-only file system", "cp copy /mnt/millrace/images/new")
+	b.run(t, "grep -q 'millrace access grant' /run/host.log; millrace access grant b write /images; cp copy /mnt/millrace/images/new")
+	c.run(t, "cmp copy /mnt/millrace/images/new")
 
 	// Secrets reach all hosts before the command returns, and certificates renew themselves.
 	d.age(t, a, security.Worker, 59*24*time.Hour)

@@ -135,3 +135,33 @@ func TestHostsThatWereAway(t *testing.T) {
 	c.refused(t, "holds the data of another cluster", "rm -r /etc/millrace/ca; millrace init")
 	e.refused(t, "belongs to another cluster", "pkill -f '^millrace join'; until [ -e /run/ended ]; do sleep 0.1; done; "+join+" --client <worker.token")
 }
+
+// TestMistakesOnOneHost has a wrong address, a writer that was killed, and a lost disk.
+func TestMistakesOnOneHost(t *testing.T) {
+	testmode.Long(t)
+	s := newSite(t)
+	a, b := s.all[0], s.all[1]
+	a.begin(t, "millrace init --address 10.77.0.99")
+	a.until(t, "grep -q msg=leading /run/host.log")
+	a.kill(t)
+	a.serve(t, "millrace init --secret keys --address "+firstHost)
+	a.run(t, bindBucket+" --ufs-opt write=through; millrace access grant a write /")
+	a.readAll(t, s.files)
+	a.run(t, "millrace masters backup backup")
+	a.run(t, "millrace --config /dev/null config show | grep 'cluster.masters.*127.0.0.1'")
+
+	b.serve(t, "millrace join "+firstHost+" --cache /var/lib/cache:1GiB <"+a.export(t, "/etc/millrace/worker.token"))
+	a.run(t, "millrace access grant b write /")
+	b.run(t, `setsid sh -c '(head -c 5M /dev/zero; sleep infinity) | dd of=/mnt/millrace/open bs=64k' >/dev/null 2>&1 &`)
+	b.until(t, "ls /var/lib/cache/drafts/*.journal")
+	b.kill(t)
+	a.until(t, "millrace workers ls | grep -E 'suspect|lost'")
+	b.refused(t, "has written files that were not stored", "millrace leave")
+	b.run(t, "millrace leave --force; ls /var/lib/cache/drafts/*.journal; test ! -e /mnt/millrace; ! grep /mnt/millrace /proc/mounts")
+
+	a.kill(t)
+	a.refused(t, "run `millrace masters restore BACKUP` first", "rm -r /var/lib/millrace/master; millrace init")
+	a.run(t, "millrace masters restore backup")
+	a.serve(t, "millrace init")
+	a.readAll(t, s.files)
+}

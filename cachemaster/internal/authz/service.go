@@ -30,8 +30,10 @@ type Service struct {
 	Leases interface {
 		AwaitRevoked(ctx context.Context) error
 	}
-	Security security.Transport
-	Now      func() time.Time
+	// Invalidate returns when mounts have forgotten what they knew at and below a path.
+	Invalidate func(ctx context.Context, p string)
+	Security   security.Transport
+	Now        func() time.Time
 }
 
 var (
@@ -150,7 +152,13 @@ func (s *Service) SetGrant(ctx context.Context, r *api.SetGrantRequest) (*api.Se
 		return nil, errs.E(errs.Invalid, "", "", errors.New("the level is not known to this release"))
 	}
 	c := &fsm.SetGrant{Name: r.GetName(), Grant: fsm.Grant{Level: access.Level(g.GetLevel()), Path: fsm.Path(g.GetPath())}}
-	return &api.SetGrantReply{}, s.change(ctx, fsm.Command{Key: r.GetIdempotencyKey(), SetGrant: c})
+	if err := s.change(ctx, fsm.Command{Key: r.GetIdempotencyKey(), SetGrant: c}); err != nil {
+		return nil, err
+	}
+	if _, isHost := s.Raft.State().Hosts.Joined[c.Name]; isHost && c.Grant.Level >= access.Write {
+		s.Invalidate(ctx, string(c.Grant.Path)) // its mount remembers where it may not write
+	}
+	return &api.SetGrantReply{}, nil
 }
 
 // ListGrants implements api.AccessServiceServer.

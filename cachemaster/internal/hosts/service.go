@@ -177,7 +177,7 @@ func (s *Service) PutSecret(ctx context.Context, r *api.PutSecretRequest) (*api.
 	}
 	c := &fsm.Secret{Name: r.GetName()}
 	if len(r.GetContent()) > 0 {
-		c.Content = sealer.Seal(nil, nil, r.GetContent(), []byte(c.Name))
+		c.Content = sealer.Seal(nil, nil, r.GetContent(), []byte(c.Name)) //nolint:gosec // the cipher draws the nonce
 	}
 	return &api.PutSecretReply{}, s.publish(ctx, fsm.Command{PutSecret: c})
 }

@@ -22,7 +22,7 @@ func (w *Through) oldName(dir uint64, name string) (target, gofuse.Status) {
 		return target{}, kernel.Retry
 	}
 	if v, _ := w.table.state(n); !v.Writable {
-		return target{}, gofuse.EROFS
+		return target{}, w.readOnly(n)
 	}
 	return target{n, name}, gofuse.OK
 }

@@ -101,7 +101,7 @@ func (w *Through) setAttr(n *node, c client.AttrChange) gofuse.Status {
 	v, _ := w.table.state(n)
 	switch {
 	case !v.Writable:
-		return gofuse.EROFS
+		return w.readOnly(n)
 	case c.IsZero():
 		return gofuse.OK
 	case !v.Attr.IsKept() && v.Strict:
@@ -160,7 +160,7 @@ func (w *Through) setXattr(id uint64, name string, value []byte, flags uint32) g
 	}
 	switch v, _ := w.table.state(n); {
 	case !v.Writable:
-		return gofuse.EROFS
+		return w.readOnly(n)
 	case !fileattr.IsKept(name):
 		cause := name + " cannot be changed: only user.* is kept, without user.millrace.*"
 		return w.unsupported("setxattr of ACLs and others", n.path(), cause, gofuse.ENOTSUP)

@@ -83,6 +83,15 @@ func (w *Through) refused(op, p string, err error) gofuse.Status {
 	return status
 }
 
+// readOnly answers a change of what this mount may not write, and says once how to allow it: EROFS cannot.
+func (w *Through) readOnly(n *node) gofuse.Status {
+	if _, told := w.explained.LoadOrStore(gofuse.EROFS, true); !told {
+		w.Log.Info("a write was refused: it needs a writable under-store (`millrace ufs set PATH write=through`) and, "+
+			"with security, a grant for this mount's name (`millrace access grant NAME write PATH`)", slog.String("path", n.path()))
+	}
+	return gofuse.EROFS
+}
+
 // abandon leaves to the workers' recovery directories what programs that were cut off had not
 // committed. It is not stored, since it may be half a file.
 func (w *Through) abandon() {

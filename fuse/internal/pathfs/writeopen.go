@@ -103,7 +103,7 @@ func (w *Through) hold(n *node, by *gofuse.Caller, emptied bool) (*draft, gofuse
 	case n.removed.Load():
 		return nil, kernel.Retry
 	case !v.Writable:
-		return nil, gofuse.EROFS
+		return nil, w.readOnly(n)
 	default:
 		if d = w.table.draftAt(n.path(), false); d == nil {
 			var err error
