@@ -151,3 +151,24 @@ func enroll(ctx context.Context, c Cluster, r *api.EnrollRequest) (_ *api.Enroll
 	}
 	return ask(ctx, c, "enroll this host", r, api.HostServiceClient.Enroll)
 }
+
+// asHost calls the masters with this host's best certificate for a role, first those at more.
+func (h *Host) asHost(role security.Role, do func(Cluster) error, more ...string) error {
+	through, err := security.Open(h.settings.Security, role, h.Log)
+	if err != nil {
+		return err
+	}
+	c := Connect(append(more, h.settings.Cluster.Masters...), through)
+	return errors.Join(do(c), c.Close())
+}
+
+// sync does once what the agent does all the time.
+func (h *Host) sync(ctx context.Context, more ...string) error {
+	return h.asHost(security.Client, func(c Cluster) error {
+		reply, err := ask(ctx, c, "ask the masters", &api.SyncHostRequest{}, api.HostServiceClient.SyncHost)
+		if err != nil {
+			return err
+		}
+		return h.store(reply)
+	}, more...)
+}

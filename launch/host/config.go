@@ -84,23 +84,22 @@ func parse(data []byte) (*launch.Settings, error) {
 	return s, err
 }
 
-// configure writes ConfigFile, unless that says already what plan returns. The result is the settings
-// before; nil if there were none.
-func (h *Host) configure(ctx context.Context, p Plan, shared []byte) (old *launch.Settings, _ error) {
+// configure writes ConfigFile, unless that says already what plan returns.
+func (h *Host) configure(ctx context.Context, p Plan, shared []byte) error {
 	data, s, err := h.plan(ctx, p, shared)
-	if old = h.settings; err != nil || same(old, s) {
-		return old, err
+	if err != nil || same(h.settings, s) {
+		return err
 	}
-	for _, t := range cmp.Or(old, s).Worker.Tiers {
+	for _, t := range cmp.Or(h.settings, s).Worker.Tiers {
 		if !slices.ContainsFunc(s.Worker.Tiers, func(kept tier.Config) bool { return kept.Dir == t.Dir }) {
 			h.Log.WarnContext(ctx, "a cache directory is no longer used, and may be deleted", "dir", t.Dir)
 		}
 	}
 	h.settings = s
-	return old, daemon.WriteFile(ConfigFile, data, 0o644)
+	return daemon.WriteFile(ConfigFile, data, 0o644)
 }
 
-// same compares settings, or sections of them, as they were read from a file.
+// same compares settings as they were read from a file.
 func same(a, b any) bool { return reflect.DeepEqual(a, b) }
 
 // plan returns the configuration: the defaults, then what ConfigFile has, then shared, then p and its Config.

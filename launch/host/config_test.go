@@ -61,11 +61,17 @@ func TestDocument(t *testing.T) {
 
 func TestUnits(t *testing.T) {
 	old, s := launch.DefaultSettings(), launch.DefaultSettings()
-	s.FUSE.MountPoint, old.FUSE.MountPoint, s.Worker.Memory = "/mnt/100% $x", "/mnt/100% $x", 1<<30
+	s.FUSE.MountPoint, old.FUSE.MountPoint = "/mnt/100% $x", "/mnt/100% $x"
+	s.Master.Join, s.Worker.Tiers, s.Cluster.Masters = true, []tier.Config{{Dir: "/c"}}, []string{"b:7760"}
+	textOf := func(u unit) string {
+		text, err := unitText(u, "/usr/bin/millrace", nil)
+		must.OK(t, err)
+		return text
+	}
 	var got []string
-	for _, u := range unitsOf(s, old, security.Master) {
-		text := unitText(u, "/usr/bin/millrace", nil)
-		if u.changed {
+	for i, u := range unitsOf(s, security.Master) {
+		text := textOf(u)
+		if text != textOf(unitsOf(old, security.Master)[i]) {
 			u.role += " changed"
 		}
 		if strings.Contains(text, "\nUser=millrace\n") && strings.Contains(text, "\nProtectSystem=strict\n") {

@@ -29,8 +29,7 @@ func (h *Host) Init(ctx context.Context, p Plan) error {
 		if err := h.makeAuthority(); err != nil {
 			return err
 		}
-		old, err := h.configure(ctx, p, nil)
-		if err != nil {
+		if err := h.configure(ctx, p, nil); err != nil {
 			return err
 		}
 		if due(security.Master) {
@@ -39,7 +38,7 @@ func (h *Host) Init(ctx context.Context, p Plan) error {
 				return err
 			}
 		}
-		if err := h.start(ctx, s, old, func() error { return h.found(ctx, p) }); err != nil {
+		if err := h.start(ctx, s, func() error { return h.found(ctx, p) }); err != nil {
 			return err
 		}
 		return h.asHost(security.Admin, func(c Cluster) (failed error) {
@@ -85,7 +84,7 @@ func (h *Host) found(ctx context.Context, p Plan) error {
 		return errors.Join(firstToken(ctx, c, security.Worker), firstToken(ctx, c, security.Master))
 	})
 	if err == nil {
-		_, err = h.configure(ctx, p, []byte("master.join = true"))
+		err = h.configure(ctx, p, []byte("master.join = true"))
 	}
 	return err
 }

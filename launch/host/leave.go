@@ -52,7 +52,7 @@ func (h *Host) Leave(ctx context.Context, force bool, awaitDrained func(*client.
 
 // removeFiles removes the mount point, and what is in Dir. It returns the directories that are left with data.
 func (h *Host) removeFiles(ctx context.Context) (kept []string, _ error) {
-	files := []string{authorityDir, TokenFile(security.Worker), TokenFile(security.Master), SecretsDir, securityDir, leavingFile, ConfigFile}
+	files := []string{authorityDir, keyFile, TokenFile(security.Worker), TokenFile(security.Master), SecretsDir, securityDir, leavingFile, ConfigFile}
 	if s := h.settings; s != nil {
 		kept = slices.DeleteFunc(h.dataDirs(), func(dir string) bool { return !hasEntries(dir) })
 		if slices.Contains(kept, s.Master.DataDir) && exists(authorityDir) { // a master's state is of use only with its authority
@@ -161,7 +161,7 @@ func (h *Host) stop(ctx context.Context) error {
 	}
 	all := []unit{{role: "command", dataDir: Dir}}
 	if h.settings != nil {
-		all = append(all, unitsOf(h.settings, nil, security.Master)...)
+		all = append(all, unitsOf(h.settings, security.Master)...)
 	}
 	lock, err := daemon.LockDir(Dir, "")
 	if err == nil {

@@ -30,27 +30,26 @@ type unit struct {
 	args    []string // after it
 	http    string   // the address of its /readyz
 	dataDir string   // that it locks
-	changed bool     // its settings differ from those that it may be running with
+	section any      // its own part of the settings
 }
 
 // unitsOf returns the processes of a host, in the order of their start.
-func unitsOf(s, old *launch.Settings, role security.Role) (all []unit) {
-	old = cmp.Or(old, s)
-	add := func(u unit, now, before any) {
-		u.args = append([]string{"--config", ConfigFile}, u.args...)
-		u.changed = !same(now, before) || !same(s.Security, old.Security)
+func unitsOf(s *launch.Settings, role security.Role) (all []unit) {
+	add := func(u unit, section any) {
+		u.args, u.section = append([]string{"--config", ConfigFile}, u.args...), []any{section, s.Security}
 		all = append(all, u)
 	}
-	if role == security.Master {
-		add(unit{role: "master", http: s.Master.HTTPListen, dataDir: s.Master.DataDir}, s.Master, old.Master)
+	if master := s.Master; role == security.Master {
+		master.Join = true // Init sets it while the master runs, for later starts
+		add(unit{role: "master", http: s.Master.HTTPListen, dataDir: s.Master.DataDir}, master)
 	}
 	all = append(all, unit{role: roleAgent})
 	if role != security.Client {
-		add(unit{role: "worker", http: s.Worker.HTTPListen, dataDir: s.Worker.DataDir}, s.Worker, old.Worker)
+		add(unit{role: "worker", http: s.Worker.HTTPListen, dataDir: s.Worker.DataDir}, s.Worker)
 	}
-	add(unit{role: "gateway", http: s.Gateway.HTTPListen, dataDir: s.Gateway.DataDir}, s.Gateway, old.Gateway)
+	add(unit{role: "gateway", http: s.Gateway.HTTPListen, dataDir: s.Gateway.DataDir}, s.Gateway)
 	if point := s.FUSE.MountPoint; point != "" {
-		add(unit{role: roleMount, args: []string{"-o", "allow_other", point}, http: s.FUSE.HTTPListen, dataDir: mountDir(s)}, s.FUSE, old.FUSE)
+		add(unit{role: roleMount, args: []string{"-o", "allow_other", point}, http: s.FUSE.HTTPListen, dataDir: mountDir(s)}, s.FUSE)
 	}
 	return all
 }
@@ -147,7 +146,7 @@ func (c children) wait(ctx context.Context, failed error) error {
 	if failed != nil && ctx.Err() == nil {
 		c.group.Fail(failed)
 	}
-	return c.group.Wait(ctx)
+	return cmp.Or(c.group.Wait(ctx), failed)
 }
 
 // awaitEnd waits until no process runs a unit: the children of a killed command take a moment to stop.

@@ -15,6 +15,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/pelletier/go-toml/v2"
+
 	"millrace/internal/daemon"
 	"millrace/internal/errs"
 	"millrace/internal/security"
@@ -89,11 +91,15 @@ func (s systemd) start(ctx context.Context, u unit) error {
 	dirs := slices.DeleteFunc(s.h.outerDirs(), func(dir string) bool {
 		return dir != u.dataDir && (u.role != "worker" || dir == s.h.settings.Master.DataDir)
 	})
-	name, verb := unitName(u.role), "start"
-	if u.changed {
-		verb = "restart"
+	name := unitName(u.role)
+	text, err := unitText(u, exe, dirs)
+	if old, absent := os.ReadFile(unitFile(u.role)); err == nil && absent == nil && string(old) != text {
+		err = run(ctx, "systemctl", "stop", name) // first, so that a service never runs on with the settings before
 	}
-	if err := daemon.WriteFile(unitFile(u.role), []byte(unitText(u, exe, dirs)), 0o644); err != nil {
+	if err != nil {
+		return err
+	}
+	if err := daemon.WriteFile(unitFile(u.role), []byte(text), 0o644); err != nil {
 		return err
 	}
 	if err := run(ctx, "systemctl", "enable", name); err != nil { // which reads the file anew
@@ -102,22 +108,24 @@ func (s systemd) start(ctx context.Context, u unit) error {
 	defer time.AfterFunc(callRetry.Std(), func() {
 		s.h.Log.WarnContext(ctx, "still waiting", "to", "start the "+u.role, "see", "journalctl --unit "+name)
 	}).Stop()
-	if err := run(ctx, "systemctl", verb, name); err != nil {
+	if err := run(ctx, "systemctl", "start", name); err != nil {
 		said, _ := exec.CommandContext(ctx, "journalctl", "--unit", name, "--identifier", "millrace", "--lines", "3", "--output", "cat").Output() // it only explains
 		return fmt.Errorf("%w\n%s", err, bytes.TrimSpace(said))
 	}
 	return nil
 }
 
-// unitText returns the packaged unit, made over for one process of this host.
-func unitText(u unit, exe string, dirs []string) string {
+// unitText returns the packaged unit, made over for one process of this host. The text changes with the settings of that process.
+func unitText(u unit, exe string, dirs []string) (string, error) {
+	settings, err := toml.Marshal(map[string]any{u.role: u.section})
 	text := strings.ReplaceAll(packagedUnit, "%i", u.role)
 	if u.role == roleAgent || u.role == roleMount {
 		text, _, _ = strings.Cut(text, "\nUser=")
 		text += "\n[Install]\nWantedBy=multi-user.target\n"
 	}
 	command := strings.ReplaceAll(quote(append([]string{exe, u.role}, u.args...)), "$", "$$")
-	text += "\n# Written by millrace init or join. Use systemctl edit for changes.\n[Service]\nExecStart=\nExecStart=" + command + "\n"
+	text += "\n# Written by millrace init or join. Use systemctl edit for changes.\n# Settings: " + security.Fingerprint(settings) + "\n"
+	text += "[Service]\nExecStart=\nExecStart=" + command + "\n"
 	switch {
 	case u.role == roleAgent:
 		text += "Type=exec\n"
@@ -126,7 +134,7 @@ func unitText(u unit, exe string, dirs []string) string {
 	case len(dirs) > 0:
 		text += "ReadWritePaths=" + quote(dirs) + "\n[Unit]\nRequiresMountsFor=" + quote(dirs) + "\n"
 	}
-	return text
+	return text, err
 }
 
 // quote returns words as a unit file has them.
