@@ -67,12 +67,8 @@ type MemberSecurity struct {
 // askAccess makes one call of the masters' AccessService.
 func askAccess[Request, Reply any](ctx context.Context, m *leader.Masters, op string, r Request,
 	method func(api.AccessServiceClient, context.Context, Request, ...grpc.CallOption) (Reply, error),
-) (reply Reply, err error) {
-	err = m.Call(ctx, op, "", func(ctx context.Context, cc *grpc.ClientConn) (err error) {
-		reply, err = method(api.NewAccessServiceClient(cc), ctx, r)
-		return err
-	})
-	return reply, err
+) (Reply, error) {
+	return leader.Ask(ctx, m, op, api.NewAccessServiceClient, method, r)
 }
 
 // WhoAmI says who the masters take this client for, and what it may do.

@@ -55,6 +55,12 @@ func (e Environ) without(name string) Environ {
 	return slices.DeleteFunc(slices.Clone(e), func(kv string) bool { return strings.HasPrefix(kv, name+"=") })
 }
 
+// ForChild returns the environment of a role that this process supervises. Its settings come from its
+// configuration file alone, and only its parent talks to the service manager.
+func (e Environ) ForChild() Environ {
+	return slices.DeleteFunc(e.without(managerEnv), func(kv string) bool { return strings.HasPrefix(kv, envPrefix+"_") })
+}
+
 // SettingsError means that settings contradict each other or are malformed, whatever the host
 // is like. The command line treats it as a usage error.
 type SettingsError struct{ err error }

@@ -8,9 +8,7 @@ import (
 	"math"
 	"os"
 	"path/filepath"
-	"slices"
 	"strconv"
-	"strings"
 
 	"millrace/cachemaster"
 	"millrace/internal/config"
@@ -33,11 +31,9 @@ type Limits struct {
 	CPUs   float64
 }
 
-// environ returns the environment of an instance. Its settings come from its configuration
-// file alone, and only `up` itself talks to the service manager.
+// environ returns the environment of an instance.
 func (l Limits) environ(own Environ, memoryTier size.Bytes) []string {
-	env := own.without(managerEnv)
-	env = slices.DeleteFunc(env, func(kv string) bool { return strings.HasPrefix(kv, envPrefix+"_") })
+	env := own.ForChild()
 	if l.Memory > 0 {
 		// What lies on a tmpfs counts as the instance's memory, too.
 		heap := memtier.HeapLimit(int64(l.Memory), []tier.Config{{Medium: tier.Memory, Capacity: memoryTier}})

@@ -227,6 +227,17 @@ func (m *Masters) Call(ctx context.Context, op, path string, f Func) error {
 	return m.CallFor(ctx, m.cfg.CallTimeout, op, path, f)
 }
 
+// Ask is Call for one method of a service, with the constructor of that service's client.
+func Ask[Service, Request, Reply any](ctx context.Context, m *Masters, op string, service func(grpc.ClientConnInterface) Service,
+	method func(Service, context.Context, Request, ...grpc.CallOption) (Reply, error), r Request,
+) (reply Reply, err error) {
+	err = m.Call(ctx, op, "", func(ctx context.Context, cc *grpc.ClientConn) (err error) {
+		reply, err = method(service(cc), ctx, r)
+		return err
+	})
+	return reply, err
+}
+
 // CallFor is Call with another timeout for each attempt.
 func (m *Masters) CallFor(ctx context.Context, each time.Duration, op, path string, f Func) error {
 	err := m.Retry(ctx, Always, func(ctx context.Context, cc *grpc.ClientConn) error {

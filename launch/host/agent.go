@@ -99,8 +99,11 @@ func due(role security.Role) bool {
 // renew replaces the certificates if they are due.
 func (h *Host) renew(ctx context.Context, c Cluster) error {
 	role := ownRole()
-	if role == security.Master || !due(role) {
+	if role == security.Master {
 		return h.renewOwn()
+	}
+	if !due(role) {
+		return nil
 	}
 	reply, err := enroll(ctx, c, &api.EnrollRequest{Name: h.name(), Role: string(role)})
 	if err != nil {

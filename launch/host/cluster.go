@@ -40,12 +40,8 @@ func (c Cluster) Close() error { return c.masters.Close() }
 
 func ask[Request, Reply any](ctx context.Context, c Cluster, op string, r Request,
 	method func(api.HostServiceClient, context.Context, Request, ...grpc.CallOption) (Reply, error),
-) (reply Reply, err error) {
-	err = c.masters.Call(ctx, op, "", func(ctx context.Context, cc *grpc.ClientConn) (err error) {
-		reply, err = method(api.NewHostServiceClient(cc), ctx, r)
-		return err
-	})
-	return reply, err
+) (Reply, error) {
+	return leader.Ask(ctx, c.masters, op, api.NewHostServiceClient, method, r)
 }
 
 // Member is a host that has joined.
@@ -101,11 +97,9 @@ func NewToken(authorityFile string) (security.JoinToken, error) {
 
 // Admit lets hosts of a role join by a token, for some time.
 func (c Cluster) Admit(ctx context.Context, t security.JoinToken, role security.Role, life time.Duration) error {
-	return c.masters.Call(ctx, "create join token", "", func(ctx context.Context, cc *grpc.ClientConn) error {
-		r := &api.CreateTokenRequest{Join: string(role), Hash: security.HashToken(t.Secret), LifeMs: life.Milliseconds()}
-		_, err := api.NewAccessServiceClient(cc).CreateToken(ctx, r)
-		return err
-	})
+	r := &api.CreateTokenRequest{Join: string(role), Hash: security.HashToken(t.Secret), LifeMs: life.Milliseconds()}
+	_, err := leader.Ask(ctx, c.masters, "create join token", api.NewAccessServiceClient, api.AccessServiceClient.CreateToken, r)
+	return err
 }
 
 // Remove shuts out a host that is gone or no longer trusted, and forgets its master and its worker.

@@ -119,12 +119,9 @@ func (c children) start(ctx context.Context, u unit) error {
 	if err = cmp.Or(err, c.h.awaitEnd(ctx, u)); err != nil {
 		return err
 	}
-	// As under systemd, the settings come from the file alone.
-	environ := slices.DeleteFunc(slices.Clone(c.h.Environ), func(kv string) bool {
-		return strings.HasPrefix(kv, "MILLRACE_") || strings.HasPrefix(kv, "NOTIFY_SOCKET=")
-	})
 	p := &supervisor.Process{
-		Name: u.role, Exe: exe, Args: append([]string{u.role}, u.args...), Environ: environ, HTTP: u.http, Output: c.logs.For(u.role), Log: c.h.Log,
+		Name: u.role, Exe: exe, Args: append([]string{u.role}, u.args...), Environ: c.h.Environ.ForChild(),
+		HTTP: u.http, Output: c.logs.For(u.role), Log: c.h.Log,
 	}
 	c.group.Start(ctx, u.role, p.Run)
 	ctx, release := c.group.Bound(ctx)

@@ -58,7 +58,7 @@ func (h *Host) setUp(ctx context.Context, p *Plan, steps func(services) error) e
 		return err
 	}
 	defer func() { _ = lock.Close() }() // nothing is written through it
-	var s services = systemd{h}
+	var s services = newSystemd(h)
 	running := Running{Role: p.Role, Foreground: p.Foreground || !hasSystemd()}
 	if running.Foreground {
 		s = newChildren(h)

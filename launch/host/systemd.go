@@ -13,6 +13,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/pelletier/go-toml/v2"
@@ -48,7 +49,12 @@ func unitName(role string) string {
 func unitFile(role string) string { return filepath.Join("/etc/systemd/system", unitName(role)) }
 
 // systemd runs the processes as services: the agent and the mount as root, the others as serviceUser.
-type systemd struct{ h *Host }
+type systemd struct {
+	h       *Host
+	program func() (string, error) // installProgram, once for all services
+}
+
+func newSystemd(h *Host) systemd { return systemd{h, sync.OnceValues(installProgram)} }
 
 func (systemd) wait(_ context.Context, failed error) error { return failed }
 
@@ -84,7 +90,7 @@ func (s systemd) prepare(ctx context.Context) error {
 }
 
 func (s systemd) start(ctx context.Context, u unit) error {
-	exe, err := installProgram()
+	exe, err := s.program()
 	if err != nil {
 		return err
 	}
