@@ -54,9 +54,21 @@ func (d document) add(data []byte) error {
 		return err
 	}
 	for name, keys := range more {
-		maps.Copy(d.section(name), keys)
+		merge(d.section(name), keys)
 	}
 	return nil
+}
+
+// merge sets the keys of one table in another, also those of tables within it.
+func merge(into, from map[string]any) {
+	for key, value := range from {
+		old, wasTable := into[key].(map[string]any)
+		if table, isTable := value.(map[string]any); wasTable && isTable {
+			merge(old, table)
+		} else {
+			into[key] = value
+		}
+	}
 }
 
 func (d document) section(name string) map[string]any {

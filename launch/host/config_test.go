@@ -85,3 +85,14 @@ func TestUnits(t *testing.T) {
 		t.Errorf("%q, want %q", got, want)
 	}
 }
+
+func TestLaterFilesKeepOtherKeysOfATable(t *testing.T) {
+	d := document{}
+	must.OK(t, d.add([]byte("gateway.s3 = {max_requests = 77, listen = 'a:1'}")))
+	must.OK(t, d.add([]byte("[gateway.s3]\nlisten = 'b:2'")))
+	_, s, err := d.render()
+	must.OK(t, err)
+	if got := s.Gateway.S3; got.MaxRequests != 77 || got.Listen != "b:2" {
+		t.Errorf("max_requests is %d, and listen %q", got.MaxRequests, got.Listen)
+	}
+}
