@@ -7,8 +7,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strconv"
-	"strings"
 	"syscall"
 
 	"millrace/cacheworker"
@@ -166,10 +164,8 @@ func (h *Host) stop(ctx context.Context) error {
 	lock, err := daemon.LockDir(Dir, "")
 	if err == nil {
 		err = lock.Close()
-	} else if text, _ := os.ReadFile(filepath.Join(Dir, daemon.LockFile)); errors.Is(err, errs.Busy) {
-		if pid, _ := strconv.Atoi(strings.TrimSpace(string(text))); pid > 0 {
-			err = syscall.Kill(pid, syscall.SIGTERM)
-		}
+	} else if pid, _ := daemon.Holder(Dir); errors.Is(err, errs.Busy) && pid > 0 {
+		err = syscall.Kill(pid, syscall.SIGTERM)
 	}
 	for _, u := range all {
 		if err == nil {
