@@ -71,9 +71,9 @@ func (g *principal) acceptToken(encoded []byte) error {
 	switch {
 	case err == nil:
 		g.token.Store(&token)
-	case g.peer.User.Excluded:
+	case g.peer.User.Excluded && (len(encoded) == 0 || !t.On()):
 		return g.peer.User.Admit()
-	case !t.Required(), len(encoded) == 0 && g.peer.Local:
+	case !t.Required() && !g.peer.User.Excluded, len(encoded) == 0 && g.peer.Local:
 		g.token.Store(nil)
 	case len(encoded) == 0:
 		return forbidden("the caller has no access token").WithHint("the masters issue one to a client that has a certificate or a token in security.dir")
@@ -90,7 +90,7 @@ func (g *principal) rights(ctx context.Context) (*access.Rights, time.Time, erro
 	switch token := g.token.Load(); {
 	case token != nil && (token.Expiry.IsZero() || time.Now().Before(token.Expiry)):
 		return &token.Rights, token.Expiry, nil
-	case !t.Required():
+	case !t.Required() && (token == nil || !g.peer.User.Excluded):
 		return nil, time.Time{}, g.peer.User.Admit()
 	case token != nil:
 		return nil, time.Time{}, forbidden("the access token of %s expired at %s", token.Rights.Name, token.Expiry.Format(time.RFC3339)).

@@ -12,7 +12,7 @@ import (
 	"millrace/internal/daemon"
 )
 
-// Doubts returns warnings about a valid configuration that seems to be meant for another host.
+// Doubts returns warnings about a valid configuration that seems to be meant for another host, or lacks its certificates.
 // They are not errors: a file may be checked where it is not used, and the masters of a cluster
 // may differ from its initial voters. Each line begins with the path of a key.
 func (s *Settings) Doubts(ctx context.Context) error {
@@ -31,11 +31,15 @@ func (s *Settings) Doubts(ctx context.Context) error {
 	look := func(key, address string, mine bool) {
 		wg.Go(func() { // name lookups may be slow
 			w, err := daemon.FindWay(ctx, address)
-			switch {
-			case err != nil:
+			switch role, _, _ := strings.Cut(key, "."); {
+			case err != nil || !mine:
+			case !w.Here():
+				err = fmt.Errorf("%s is not an address of this host%s: is this another host's configuration?", address, ownAddressText(w))
+			case key == role+".listen": // once for a role
+				err = s.checkExposed(ctx, role, address)
+			}
+			if err != nil {
 				err = fmt.Errorf("%s: %w", key, err)
-			case mine && !w.Here():
-				err = fmt.Errorf("%s: %s is not an address of this host%s: is this another host's configuration?", key, address, ownAddressText(w))
 			}
 			mu.Lock()
 			defer mu.Unlock()

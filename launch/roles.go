@@ -58,8 +58,7 @@ type node struct {
 	// replace is set when the roles end for an upgrade, and follows their end.
 	replace atomic.Pointer[func() error]
 
-	countingLog   sync.Once // the roles share one log, so the first alone reports its counters
-	warnedExposed sync.Once
+	countingLog sync.Once // the roles share one log, so the first alone reports its counters
 }
 
 // LeastFiles is the lowest limit of open files that Millrace accepts. With fewer, a process might
@@ -123,10 +122,10 @@ func (n *node) listen(ctx context.Context, role, name string, e daemon.Endpoint)
 		return nil
 	})
 	n.addresses.Set(role, name, l.Addr().String())
-	if name != "s3" && name != "webhdfs" { // which limit what other hosts may do
-		n.warnExposed(ctx, l.Addr().String())
+	if e.Network == "tcp" {
+		err = n.settings.checkExposed(ctx, role, l.Addr().String())
 	}
-	return l, nil
+	return l, err
 }
 
 // lock makes a data directory and takes its lock.

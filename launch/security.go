@@ -5,9 +5,9 @@ import (
 	"context"
 	"log/slog"
 	"math"
-	"net/netip"
 	"path/filepath"
 	"slices"
+	"strings"
 
 	"github.com/prometheus/client_golang/prometheus"
 
@@ -30,7 +30,7 @@ func (n *node) secure(ctx context.Context, role security.Role, dataDir string, r
 	cfg := n.settings.Security
 	cfg.AuditLog = cmp.Or(cfg.AuditLog, filepath.Join(dataDir, auditFile))
 	cfg.WriteUIDs, cfg.ReadUIDs = n.settings.Gateway.WriteUIDs, slices.Concat(cfg.ReadUIDs, n.settings.Worker.DescriptorUIDs)
-	if cfg.Private {
+	if cfg.Private || cfg.IsPrivate() {
 		cfg.SudoUID, _ = n.deps.Environ.sudoUser()
 	}
 	t, err := security.Open(cfg, role, n.log.With("role", string(role)))
@@ -52,18 +52,17 @@ func (n *node) secure(ctx context.Context, role security.Role, dataDir string, r
 	}))
 }
 
-// warnExposed warns, once for the process, that an address serves other hosts without authentication.
-func (n *node) warnExposed(ctx context.Context, address string) {
-	at, err := netip.ParseAddrPort(address)
-	if err != nil || at.Addr().IsLoopback() || !n.settings.Security.ServesAnyHost() {
-		return
+// checkExposed refuses an address beyond loopback for a role, or an instance such as "worker-0", that has no certificate.
+func (s *Settings) checkExposed(ctx context.Context, instance, address string) error {
+	if loopbackOnly(ctx, address) {
+		return nil
 	}
-	n.warnedExposed.Do(func() {
-		const warning = "this process listens beyond loopback, where callers from other hosts may do everything: " +
-			"set security.mode to required (docs/security.md), or keep them out by a firewall"
-		n.log.WarnContext(ctx, warning, "address", address)
-		n.warnings = append(n.warnings, warning)
-	})
+	name, _, _ := strings.Cut(instance, "-")
+	role := security.Role(name)
+	if !slices.Contains(security.Roles(), role) { // a mount, or the CSI driver
+		role = security.Client
+	}
+	return errs.Wrap(s.Security.CheckExposed(role), "listen on", address)
 }
 
 // confinedStores is UnderStores for a master or worker. With security on, an under-store cannot

@@ -71,6 +71,9 @@ func (c *localCluster) startInstances(ctx context.Context) error {
 	c.masters, c.masterHTTP = layout.Masters(), layout.Instances[0].Addresses["http"]
 	for _, in := range layout.Instances {
 		for name, address := range in.Addresses {
+			if err := c.settings.checkExposed(ctx, in.Name, address); err != nil {
+				return err
+			}
 			c.addresses.Set(in.Name, name, address)
 		}
 	}

@@ -19,7 +19,8 @@ socket, S3 clients by the S3 protocol, and Hadoop and Spark by WebHDFS.
 
 Writing needs a writable under-store. Through the socket and WebHDFS, root, the gateway's own
 user, and the users in gateway.write_uids and security.admin_uids may write. S3 clients need a
-key from gateway.s3.credentials_file. With security.mode = "required", grants decide instead.`,
+key from gateway.s3.credentials_file. Other users read if they are in security.read_uids.
+With security on, grants decide too.`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			s, _, err := a.settings(cmd, bind)

@@ -8,8 +8,8 @@ import (
 
 // Config is the section [master.console].
 type Config struct {
-	// Enabled serves the web console and the HTTP API at master.http_listen. Unless
-	// security is required, whoever reaches that address can list, load, pin and free.
+	// Enabled serves the web console and the HTTP API at master.http_listen. Where
+	// security.mode is "off" or "permissive", whoever reaches that address can list, load, pin and free.
 	Enabled bool `toml:"enabled"`
 	// HostNames are the names under which they may be reached without TLS, beside IP
 	// addresses, localhost and the name of this host. Others are refused, since any web

@@ -156,6 +156,13 @@ func (j Judge) HasOwnGrants(uid int) bool {
 	return listed || j.Required()
 }
 
+// KnowsByUID reports whether a caller needs neither TLS nor a token or key, even where security is required:
+// it is a user of this host whom security.local_users names. Others may be proxies for other hosts.
+func (j Judge) KnowsByUID(u access.LocalUser) bool {
+	_, listed := j.LocalName(u.UID)
+	return listed && u.Name != "" && u.UID >= 0 && j.On()
+}
+
 // AdmitUser refuses a user whom a private gateway excludes, and who has no grants of their own.
 func (j Judge) AdmitUser(u access.LocalUser) error {
 	if u.Excluded && u.Name != "" && j.HasOwnGrants(u.UID) {

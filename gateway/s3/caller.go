@@ -1,6 +1,7 @@
 package s3
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"net/http"
@@ -24,17 +25,16 @@ var (
 	validRegion = regexp.MustCompile(`^[[:print:]]{0,64}$`)
 )
 
-// wantsSignatures reports whether unsigned requests are refused.
-func (s *Server) wantsSignatures() bool { return s.keys != nil || s.authorizer.Required() }
-
 // authenticate identifies the caller, or refuses the request.
 func (s *Server) authenticate(ctx context.Context, c *call) (err error) {
+	user := httpd.UserOf(ctx)
+	known := s.authorizer.KnowsByUID(user)
 	if s.authorizer.On() {
 		peer := httpd.PeerOf(ctx)
-		if peer.Refused != nil && peer.TLS {
+		switch {
+		case peer.Refused != nil && peer.TLS:
 			return peer.Refused
-		}
-		if !peer.TLS && s.authorizer.Required() {
+		case peer.Refused != nil && !known:
 			return denied("Plain connections are refused, since security is required here. " +
 				"Use https:// in the endpoint, with the cluster's " + security.AuthorityFile + " as AWS_CA_BUNDLE.")
 		}
@@ -44,19 +44,22 @@ func (s *Server) authenticate(ctx context.Context, c *call) (err error) {
 			return err
 		}
 	}
-	if s.wantsSignatures() {
-		if c.sig, err = s.keys.check(c.r, &c.target, time.Now()); err != nil {
-			return err
-		}
-	}
-	user := httpd.UserOf(ctx)
 	c.account = s.authorizer.AccountOf(user)
-	if c.sig != nil { // a key of the file names nobody
-		c.account = c.account.AsWriter()
-	} else if err := user.Admit(); err != nil {
+	switch {
+	case s.keys != nil || s.authorizer.Required() && !known:
+		c.sig, err = s.keys.check(c.r, &c.target, time.Now())
+		c.account = c.account.AsWriter() // a key of the file names nobody
+	case known:
+		if err = s.checkHost(c.r); err == nil {
+			c.who, err = s.authorizer.User(ctx, user.UID)
+		}
 		return err
+	default:
+		err = cmp.Or(s.checkHost(c.r), user.Admit())
 	}
-	c.who, err = s.authorizer.Nameless(ctx, c.r.RemoteAddr)
+	if err == nil {
+		c.who, err = s.authorizer.Nameless(ctx, c.r.RemoteAddr)
+	}
 	return err
 }
 
@@ -77,7 +80,7 @@ func (s *Server) byClusterKey(ctx context.Context, c *call) (named bool, err err
 	switch {
 	case errors.Is(err, errs.NotFound):
 		return true, unknownKey()
-	case !s.wantsSignatures() && errors.Is(err, errs.Permission):
+	case s.keys == nil && s.authorizer.Mode() == security.Permissive && errors.Is(err, errs.Permission):
 		// The masters give this gateway no keys, as happens while security is being turned off.
 		// The request is served as if it were unsigned.
 		return false, nil

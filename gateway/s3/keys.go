@@ -50,14 +50,15 @@ func (k *keys) secret(accessKey string) (string, bool) {
 	if time.Since(k.checked) >= keysEvery {
 		k.checked = time.Now()
 		if err := k.read(); err != nil {
-			k.log.Warn("the S3 gateway continues with the keys that it has", slog.Any("error", err))
+			k.secrets, k.version = nil, nil // the change may have been to remove a key
+			k.log.Warn("the S3 gateway refuses the keys of its file until that can be read", slog.Any("error", err))
 		}
 	}
 	s, ok := k.secrets[accessKey]
 	return s, ok
 }
 
-// read reads the file if it has changed. After an error the old keys stay.
+// read reads the file if it has changed.
 func (k *keys) read() error {
 	const op = "read gateway.s3.credentials_file"
 	info, err := os.Stat(k.file)

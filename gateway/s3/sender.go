@@ -17,7 +17,7 @@ func checkListener(l net.Listener, signed bool) error {
 		return nil
 	}
 	return fmt.Errorf("serve S3 on %s: everybody who reaches this address could read everything: "+
-		"set gateway.s3.credentials_file, require security by security.mode, or listen on a loopback address", l.Addr())
+		"set gateway.s3.credentials_file, turn security on, or listen on a loopback address", l.Addr())
 }
 
 // checkSender refuses requests from web pages and from Millrace itself. It returns the bucket of
@@ -34,12 +34,17 @@ func (s *Server) checkSender(r *http.Request) (bucket string, err error) {
 	if httpd.FromWebPage(r) {
 		return "", denied("A web page sent this request from a browser. The gateway is for programs, and answers no pages.")
 	}
-	bucket, ours := s.hosts.Find(r.Host)
-	if !ours && !s.wantsSignatures() {
-		return "", denied("The gateway does not know the name " + headerText(r.Host) + " as its own. It may belong to a web page " +
+	bucket, _ = s.hosts.Find(r.Host)
+	return bucket, nil
+}
+
+// checkHost refuses a request without a signature that calls the gateway by an unknown name.
+func (s *Server) checkHost(r *http.Request) error {
+	if _, ours := s.hosts.Find(r.Host); !ours {
+		return denied("The gateway does not know the name " + headerText(r.Host) + " as its own. It may belong to a web page " +
 			"that points it here (DNS rebinding). Use an IP address or localhost, or add the name to gateway.s3.host_names.")
 	}
-	return bucket, nil
+	return nil
 }
 
 // isOwn reports whether a request comes from a master or worker, by the user agent that ufs/s3fs

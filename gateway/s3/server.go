@@ -58,7 +58,7 @@ func New(cfg Config, c Client, l net.Listener, log *slog.Logger, reg prometheus.
 	if err := cfg.Validate(); err != nil {
 		return nil, err
 	}
-	if err := checkListener(l, cfg.CredentialsFile != "" || cfg.Judge.Required()); err != nil {
+	if err := checkListener(l, cfg.CredentialsFile != "" || !cfg.Judge.ServesAnyHost()); err != nil {
 		return nil, err
 	}
 	s := &Server{

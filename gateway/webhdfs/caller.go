@@ -70,7 +70,8 @@ func (cs callers) identify(ctx context.Context, c *call) error {
 		return peer.Refused
 	case err != nil:
 		return err
-	case !peer.TLS && (token != "" || cs.judge.Required()):
+	case token == "" && cs.judge.KnowsByUID(httpd.UserOf(ctx)):
+	case !peer.TLS && (token != "" || peer.Refused != nil):
 		return errs.Errorf(errs.Permission, "this needs TLS").WithHint("use swebhdfs://, and trust the cluster's " + security.AuthorityFile)
 	case token != "":
 		return cs.byToken(ctx, c, token)

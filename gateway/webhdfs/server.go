@@ -66,10 +66,6 @@ func New(cfg Config, d Deps, log *slog.Logger, reg prometheus.Registerer) (*Serv
 
 // Run serves until ctx ends, then gives requests under way a moment to end.
 func (s *Server) Run(ctx context.Context) error {
-	if tcp, ok := s.http.Addr().(*net.TCPAddr); ok && !tcp.IP.IsLoopback() && s.callers.judge.ServesAnyHost() {
-		s.log.WarnContext(ctx, "WebHDFS listens beyond loopback, where callers from other hosts may read all that is not private: "+
-			"set security.mode to required (docs/security.md), or keep them out by a firewall", "address", tcp.String())
-	}
 	if err := s.http.Run(ctx, http.HandlerFunc(s.serve), s.log, s.ahead.Run); err != nil {
 		return fmt.Errorf("serve WebHDFS on %s: %w", s.http.Addr(), err)
 	}

@@ -103,7 +103,7 @@ func (t Transport) accept(raw net.Conn, ours bool) (net.Conn, Caller, error) {
 			return t.handshake(tcp, m, c)
 		}
 	}
-	if t.Required() {
+	if t.Required() || m != nil && t.s.cfg.Mode == Auto && t.UserOf(raw).Name == "" {
 		c.Refused = refusal(errors.New("plain connections are refused, since security is required here")).
 			WithHint("security.dir needs the cluster's " + AuthorityFile + ", and a certificate or a token")
 	}

@@ -20,12 +20,15 @@ const (
 	Required   = "required"
 )
 
+// homeDir is the default of Config.Dir, below the home directory.
+const homeDir = "/.millrace/security"
+
 // Config is the section [security].
 type Config struct {
-	// Mode is "auto", "permissive", "required" or "off". "permissive" speaks TLS with whoever
-	// can, and treats all others as without security. "required" refuses them. "auto" is
-	// "permissive" while dir has certificates, and without security otherwise. "off" ignores
-	// certificates, and opens `up` to all who reach it.
+	// Mode is "auto", "required", "permissive" or "off". "auto" serves the listed users of this
+	// host, and others if they have a certificate, token or S3 key; without certificates it listens
+	// on loopback only. "required" also wants one of root. "permissive", a step for migration, and
+	// "off", which ignores certificates, make whoever reaches a port from another host an administrator.
 	Mode string `toml:"mode"`
 	// Dir holds ca.crt, and ROLE.crt with ROLE.key for each role of this host, as
 	// `millrace certs issue` writes them; or tls.crt and tls.key. A user may have a
@@ -51,7 +54,7 @@ type Config struct {
 	// WriteUIDs are those who may write without a certificate: gateway.write_uids.
 	WriteUIDs []int `toml:"-"`
 	// ReadUIDs are the numeric IDs of further users of this host who may read and load
-	// while the server is private. -1 stands for all users.
+	// without a certificate or token. -1 stands for all users.
 	ReadUIDs []int `toml:"read_uids"`
 	// SudoUID is the user who has started a private server through sudo; 0 if there is none.
 	SudoUID int `toml:"-"`
@@ -60,7 +63,7 @@ type Config struct {
 	IgnoreModes bool `toml:"ignore_modes"`
 	// Private refuses callers without a certificate, token or S3 key, except these users of
 	// this host: root, the server's own, the one who ran sudo, and those in admin_uids, read_uids,
-	// gateway.write_uids and worker.descriptor_uids. `up` is private unless mode is "off".
+	// gateway.write_uids and worker.descriptor_uids. Mode "auto" is always private, and `up` unless mode is "off".
 	Private bool `toml:"private"`
 	// LocalRoots are the directories below which file:// under-stores, and the files that
 	// options of under-stores name, must lie while security is on.
@@ -73,10 +76,14 @@ type Config struct {
 // DefaultConfig returns the defaults.
 func DefaultConfig() Config {
 	return Config{
-		Mode: Auto, Dir: "~/.millrace/security", ReloadInterval: size.Duration(10 * time.Second),
+		Mode: Auto, Dir: "~" + homeDir, ReloadInterval: size.Duration(10 * time.Second),
 		LocalUsers: []string{}, AdminUIDs: []int{}, ReadUIDs: []int{}, LocalRoots: []string{},
 	}
 }
+
+// IsPrivate reports whether the users of this host who are in no list, and other hosts, need a certificate,
+// token or key. Where security is required, the lists do not count.
+func (c *Config) IsPrivate() bool { return c.Mode == Auto || c.Private && c.Mode != Required }
 
 // Validate checks all fields, and reads no file.
 func (c *Config) Validate() error {

@@ -41,8 +41,8 @@ func (t Transport) secure(ctx context.Context, raw net.Conn) (net.Conn, error) {
 	switch {
 	case answered || ctx.Err() != nil:
 		return conn, err
-	case t.Required():
-		return nil, fmt.Errorf("the other side does not answer by TLS, which security.mode requires here; it may lack its certificates: %w", err)
+	case t.Required(), t.s.cfg.Mode == Auto && !tcp.RemoteAddr().(*net.TCPAddr).IP.IsLoopback():
+		return nil, fmt.Errorf("the other side does not answer by TLS; if it has no certificates on purpose, set security.mode to off or permissive here: %w", err)
 	}
 	return t.fallBack(ctx, m, raw.RemoteAddr())
 }
@@ -69,7 +69,7 @@ func (t Transport) fallBack(ctx context.Context, m *material, peer net.Addr) (ne
 
 // usePlain returns a connection that goes without TLS, or closes it.
 func (t Transport) usePlain(nc *net.TCPConn, m *material) (net.Conn, error) {
-	if err := t.s.checkServer(nc); err != nil {
+	if err := t.s.checkServer(nc, m); err != nil {
 		_ = nc.Close() // nothing was sent by it
 		return nil, err
 	}

@@ -5,7 +5,8 @@
 //
 // A Transport is off until certificates lie in its directory. Then it dials TLS 1.3 first, and
 // accepts both TLS and plaintext on one port, since a TLS record begins with a byte that none
-// of our protocols begins with. The mode "required" refuses plaintext.
+// of our protocols begins with. The mode "required" refuses plaintext, and "auto" uses it only
+// within this host.
 //
 // An identity is the one URI of a certificate, spiffe://CLUSTER/millrace/ROLE/NAME. Chain,
 // cluster and role are verified, host names are not. A server completes the handshake with
@@ -19,8 +20,7 @@
 //   - A token is sent over TLS alone, and only to a verified master.
 //   - What a master asks for a caller of its HTTP API never has the master's own rights: see Relay.
 //   - A peer whose certificate is wrong is never retried in plaintext.
-//   - Files that are damaged or half replaced change nothing. Under "required", files that
-//     are removed change nothing either.
+//   - Files that are damaged, half replaced or removed change nothing in a running process.
 //   - A connection does not outlive what it was trusted for: it is closed when its peer's
-//     certificate has expired, its authority is removed, or security goes on or off.
+//     certificate has expired, its authority is removed, or security goes on.
 package security

@@ -56,17 +56,23 @@ func (r Role) standsIn() []Role {
 
 func (r Role) isMember() bool { return r == Master || r == Worker }
 
-// absent reports whether a file is not there, or in a directory that is somebody else's:
-// the home of the user who started a service may be.
+// absent reports whether a file is known not to be there.
 func absent(file string) bool {
 	_, err := os.Stat(file)
-	return errors.Is(err, fs.ErrNotExist) || errors.Is(err, fs.ErrPermission) || errors.Is(err, syscall.ENOTDIR)
+	return errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ENOTDIR)
+}
+
+// inForeignHome reports whether dir is the default, in a home that is closed to this user. A service
+// may have inherited $HOME from whoever started it.
+func inForeignHome(dir string) bool {
+	_, err := os.Stat(dir)
+	return errors.Is(err, fs.ErrPermission) && strings.HasSuffix(dir, homeDir)
 }
 
 // readMaterial reads the files of a process of a role.
 func readMaterial(cfg *Config, role Role) (m *material, err error) {
 	file := filepath.Join(cfg.Dir, AuthorityFile)
-	if cfg.Dir == "" || absent(file) {
+	if cfg.Dir == "" || absent(file) || inForeignHome(cfg.Dir) {
 		return nil, fmt.Errorf("there is no %s that this user can reach; %w", file, errAbsent)
 	}
 	m = &material{cluster: cfg.Cluster}

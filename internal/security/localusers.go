@@ -44,7 +44,7 @@ type userKey struct{}
 func (c *Config) userOf(nc net.Conn) access.LocalUser {
 	uid, local := peercred.Local(nc)
 	if !local {
-		return access.LocalUser{Excluded: c.isPrivate()}
+		return access.LocalUser{Excluded: c.IsPrivate()}
 	}
 	return c.localUser(nc, uid)
 }
@@ -73,22 +73,16 @@ func (t Transport) AccountOf(u access.LocalUser) *access.Account {
 // IgnoresModes is Config.IgnoreModes.
 func (t Transport) IgnoresModes() bool { return t.s != nil && t.s.cfg.IgnoreModes }
 
-// isPrivate reports whether Private has an effect. Where security is required, grants decide instead.
-func (c *Config) isPrivate() bool { return c.Private && c.Mode != Required }
-
 func (c *Config) policy() access.LocalPolicy {
 	p := access.LocalPolicy{Admins: c.AdminUIDs, Writers: append(slices.Clip(c.WriteUIDs), c.SudoUID), Readers: c.ReadUIDs}
-	if !c.isPrivate() {
+	if !c.IsPrivate() {
 		p.Readers = []int{access.EveryUID}
 	}
 	return p
 }
 
 // ServesAnyHost reports whether other hosts are served without a certificate or token.
-func (t Transport) ServesAnyHost() bool { return t.s == nil || t.s.cfg.ServesAnyHost() }
-
-// ServesAnyHost is Transport.ServesAnyHost.
-func (c *Config) ServesAnyHost() bool { return !c.Private && c.Mode != Required }
+func (t Transport) ServesAnyHost() bool { return t.s == nil || !t.s.cfg.IsPrivate() && !t.Required() }
 
 // RanSudo reports whether an account, which may be nil, is Config.SudoUID. That user writes and sets
 // rules, but is no administrator: binding a directory would give them root's files without sudo.
@@ -96,11 +90,11 @@ func (t Transport) RanSudo(a *access.Account) bool {
 	return t.s != nil && a != nil && t.s.cfg.SudoUID != 0 && int(a.UID) == t.s.cfg.SudoUID
 }
 
-// checkServer keeps a master or worker from trusting a plain connection to an ordinary user,
-// who can take the loopback port of a member while that is down.
-func (s *state) checkServer(nc *net.TCPConn) error {
+// checkServer keeps a master, a worker, or a process that would rather use TLS from trusting a plain
+// connection to an ordinary user, who can take the loopback port of a member while that is down.
+func (s *state) checkServer(nc *net.TCPConn, m *material) error {
 	at, _ := nc.RemoteAddr().(*net.TCPAddr)
-	if !s.role.isMember() || at == nil || !at.IP.IsLoopback() {
+	if !s.role.isMember() && (m == nil || s.cfg.Mode != Auto) || at == nil || !at.IP.IsLoopback() {
 		return nil
 	}
 	uid := peercred.Listener(at)

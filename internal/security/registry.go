@@ -29,8 +29,8 @@ type tracked struct {
 // time to read why, and must then reconnect: its files, or ours, may have changed.
 func (c *tracked) holds(m *material) bool {
 	switch {
-	case m == nil || c.by == nil:
-		return m == c.by
+	case c.by == nil:
+		return m == nil
 	case c.refused:
 		return time.Since(c.since) < handshakeTimeout
 	case m.self != c.by.self:
@@ -97,7 +97,7 @@ func hostOf(address string) string {
 
 // NotePlain remembers a caller for Plain, unless it speaks TLS or was refused.
 func (t Transport) NotePlain(c Caller) {
-	if c.TLS || c.Refused != nil || !t.On() {
+	if c.TLS || c.Refused != nil || t.Mode() != Permissive {
 		return
 	}
 	r, host := &t.s.conns, hostOf(c.From)
@@ -111,10 +111,10 @@ func (t Transport) NotePlain(c Caller) {
 	}
 }
 
-// Plain returns the hosts that are served without TLS, or were a short while ago, though
-// security is on. They would be refused if it were required.
+// Plain returns the hosts that are served without TLS, or were a short while ago, since
+// security is permissive. They would be refused if it were required.
 func (t Transport) Plain() []string {
-	if !t.On() {
+	if t.Mode() != Permissive {
 		return nil
 	}
 	r := &t.s.conns

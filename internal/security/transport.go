@@ -1,14 +1,12 @@
 package security
 
 import (
+	"cmp"
 	"context"
 	"crypto/x509"
 	"errors"
 	"fmt"
-	"io/fs"
 	"log/slog"
-	"os"
-	"path/filepath"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -59,13 +57,13 @@ func Open(cfg Config, role Role, log *slog.Logger) (Transport, error) {
 	return Transport{s: s}, nil
 }
 
-// read returns what the files hold; nil if they say that security is off.
+// read returns what the files hold; nil if security is off. Once it is on, it stays on.
 func (s *state) read() (*material, error) {
 	if s.cfg.Mode == Off {
 		return nil, nil //nolint:nilnil // as said above
 	}
 	m, err := readMaterial(&s.cfg, s.role)
-	if errors.Is(err, errAbsent) && s.cfg.Mode == Auto && s.cfg.TokenFile == "" {
+	if errors.Is(err, errAbsent) && s.cfg.Mode == Auto && s.cfg.TokenFile == "" && s.now.Load() == nil {
 		err = nil
 	}
 	return m, err
@@ -112,19 +110,33 @@ func (t Transport) Equal(o Transport) bool { return t == o }
 // On reports whether security is on now.
 func (t Transport) On() bool { return t.material() != nil }
 
-// Required reports whether unauthenticated callers are refused.
+// Required reports whether callers without a certificate or token are refused, whatever their uid.
 func (t Transport) Required() bool { return t.s != nil && t.s.cfg.Mode == Required }
 
-// Mode returns Off, Permissive or Required.
+// Mode returns how other hosts are treated: Off, Permissive or Required.
 func (t Transport) Mode() string {
 	switch {
-	case t.Required():
-		return Required
-	case t.On():
+	case !t.On():
+		return Off
+	case t.s.cfg.Mode == Permissive:
 		return Permissive
 	default:
-		return Off
+		return Required
 	}
+}
+
+// CheckExposed refuses to let a process of a role listen beyond loopback without a certificate.
+func (c *Config) CheckExposed(role Role) error {
+	if c.Mode == Off {
+		return nil
+	}
+	m, err := readMaterial(c, role)
+	if errors.Is(err, errAbsent) || err == nil && m.certificate == nil {
+		return errs.Errorf(errs.Invalid, "other hosts reach this address, and %s lacks %s or %s.crt", cmp.Or(c.Dir, "security.dir"), AuthorityFile, role).
+			WithHint(`either put certificates there (docs/security.md, "Closing an open cluster"), ` +
+				`or set security.mode = "off", which gives full access to whoever reaches it`)
+	}
+	return err
 }
 
 // Identity returns that of this process's certificate, if it has one.
@@ -153,7 +165,7 @@ func (t Transport) Expiry() time.Time {
 func (t Transport) Warnings() (list []error) {
 	m := t.material()
 	if m == nil {
-		return t.s.shutOut()
+		return nil
 	}
 	if err := CheckPrivate(m.secretFile); err != nil {
 		list = append(list, err)
@@ -162,18 +174,6 @@ func (t Transport) Warnings() (list []error) {
 		list = append(list, fmt.Errorf("the certificate of %v is valid until %s only: issue a new one", m.self, end.Format(time.RFC3339)))
 	}
 	return list
-}
-
-// shutOut warns a master or worker whose security is off because it may not read the directory,
-// as when root has created the files.
-func (s *state) shutOut() []error {
-	if s == nil || !s.role.isMember() || s.cfg.Mode == Off {
-		return nil
-	}
-	if _, err := os.Stat(filepath.Join(s.cfg.Dir, AuthorityFile)); errors.Is(err, fs.ErrPermission) {
-		return []error{fmt.Errorf("security is off, since this user may not look into %s: if certificates are there, give it to the user", s.cfg.Dir)}
-	}
-	return nil
 }
 
 // Audit adds an event to the audit log while security is on.

@@ -53,7 +53,7 @@ type Config struct {
 	// Stderr is that of every process; see Process.
 	Stderr io.Writer
 	// Host says where the process of that name lives; nil: each at a loopback
-	// address of its own.
+	// address of its own. Without Secure, such a cluster is open to all hosts.
 	Host func(name string) hosts.Place
 }
 
@@ -88,6 +88,9 @@ func New(cfg Config) (*Cluster, error) {
 		if err := c.secure(); err != nil {
 			return nil, err
 		}
+	}
+	if !cfg.Secure && cfg.Host != nil {
+		c.cfg.Env = append([]string{"MILLRACE_SECURITY_MODE=off"}, cfg.Env...)
 	}
 	if cfg.Host == nil {
 		if err := c.claimLoopback(); err != nil {

@@ -62,8 +62,8 @@ env:
   {{- /* It is also a worker's failure domain, so two workers of one node count as one. */}}
   - {name: MILLRACE_CLUSTER_HOST_ID, valueFrom: {fieldRef: {fieldPath: spec.nodeName}}}
   - {name: MILLRACE_MASTERS, value: {{ include "millrace.masters" $ | quote }}}
-  {{- with include "millrace.security" $ }}
-  - {name: MILLRACE_SECURITY_MODE, value: {{ . }}}
+  - {name: MILLRACE_SECURITY_MODE, value: {{ include "millrace.security" $ | default "off" | quote }}}
+  {{- if include "millrace.security" $ }}
   - {name: MILLRACE_SECURITY_DIR, value: /etc/millrace/security}
   {{- end }}
   {{- range $key, $value := $.Values.config }}
