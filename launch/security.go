@@ -29,8 +29,8 @@ func (s *Settings) ToolSecurity(log *slog.Logger) (security.Transport, error) {
 func (n *node) secure(ctx context.Context, role security.Role, dataDir string, reg prometheus.Registerer) (security.Transport, error) {
 	cfg := n.settings.Security
 	cfg.AuditLog = cmp.Or(cfg.AuditLog, filepath.Join(dataDir, auditFile))
-	cfg.WriteUIDs, cfg.ReadUIDs = n.settings.Gateway.WriteUIDs, slices.Concat(cfg.ReadUIDs, n.settings.Worker.DescriptorUIDs)
-	if cfg.Private || cfg.IsPrivate() {
+	cfg.WriteUIDs = n.settings.Gateway.WriteUIDs
+	if cfg.IsPrivate() {
 		cfg.SudoUID, _ = n.deps.Environ.sudoUser()
 	}
 	t, err := security.Open(cfg, role, n.log.With("role", string(role)))

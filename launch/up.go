@@ -59,9 +59,7 @@ type Running struct {
 func Up(ctx context.Context, s *Settings, d Deps, wanted Plan, ready func(Running) error) error {
 	s.Master.DataDir, s.Worker.DataDir = filepath.Join(wanted.DataDir, roleMaster), filepath.Join(wanted.DataDir, roleWorker)
 	s.Gateway.DataDir = wanted.DataDir
-	// Even if a file says false: `config default` prints that.
-	s.Security.Private = s.Security.Private || s.Security.Mode != security.Off
-	if uid, gid := d.Environ.sudoUser(); uid != 0 && s.Security.Private {
+	if uid, gid := d.Environ.sudoUser(); uid != 0 && !s.Security.ServesAnyHost() {
 		s.Worker.DescriptorUIDs = append(s.Worker.DescriptorUIDs, uid)
 		s.FUSE.SudoUID, s.FUSE.SudoGID = uint32(uid), uint32(gid)
 	}

@@ -21,9 +21,9 @@ func (e *checker) checkMembersSecurity(members []client.MemberSecurity) {
 		check := "security of " + m.Member
 		switch {
 		case len(m.Plain) > 0:
-			e.Warn(check, "it serves "+strings.Join(m.Plain, ", ")+" without TLS", `give them certificates or tokens, then set security.mode = "required"`)
+			e.Warn(check, "it serves "+strings.Join(m.Plain, ", ")+" without TLS", `give them certificates or tokens, then set security.mode = "auto"`)
 		case m.Mode != security.Required:
-			e.Warn(check, "it is "+m.Mode+": whoever reaches it may read everything", `give it certificates, and set security.mode = "required"`)
+			e.Warn(check, "it is "+m.Mode+": whoever reaches it may read everything", `give it certificates, and set security.mode = "auto"`)
 		}
 		if !m.Expires.IsZero() && time.Until(m.Expires) < security.WarnBefore {
 			e.Warn(check, "its certificate is valid until "+text.Time(m.Expires)+" only", CertificateAdvice)

@@ -17,7 +17,7 @@ func checkListener(l net.Listener, signed bool) error {
 		return nil
 	}
 	return fmt.Errorf("serve S3 on %s: everybody who reaches this address could read everything: "+
-		"set gateway.s3.credentials_file, turn security on, or listen on a loopback address", l.Addr())
+		"set gateway.s3.credentials_file, set security.mode to auto with certificates, or listen on a loopback address", l.Addr())
 }
 
 // checkSender refuses requests from web pages and from Millrace itself. It returns the bucket of

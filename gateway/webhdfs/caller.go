@@ -24,6 +24,8 @@ type caller struct {
 	ceiling *access.Rights
 	account *access.Account // nil if modes do not apply
 	share   string          // whose share of the limits the request takes
+	// onlyHere says that the gateways of other hosts would refuse the caller.
+	onlyHere bool
 }
 
 func (c *caller) check(l access.Level, p string) error {
@@ -88,7 +90,7 @@ func (cs callers) byUID(ctx context.Context, c *call) (err error) {
 	if err := cs.judge.AdmitUser(user); err != nil {
 		return err
 	}
-	c.who.account = cs.judge.AccountOf(user)
+	c.who.account, c.who.onlyHere = cs.judge.AccountOf(user), !cs.judge.ServesAnyHost()
 	if user.Name != "" && user.UID != peercred.Unknown {
 		c.who.uid = user.UID
 		if !cs.judge.HasOwnGrants(user.UID) {

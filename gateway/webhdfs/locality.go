@@ -79,7 +79,7 @@ func (c cached) holders(part block.Extent) []client.WorkerHost {
 // its task was scheduled for that.
 func (l *locality) gatewayFor(ctx context.Context, c *call, part block.Extent) string {
 	hosts, _ := l.hosts.Get(ctx, struct{}{})
-	if !slices.ContainsFunc(slices.Collect(maps.Values(hosts)), func(h client.WorkerHost) bool { return !h.Here && len(h.WebHDFS) > 0 }) {
+	if c.who.onlyHere || !slices.ContainsFunc(slices.Collect(maps.Values(hosts)), func(h client.WorkerHost) bool { return !h.Here && len(h.WebHDFS) > 0 }) {
 		return c.r.Host
 	}
 	where, err := l.locate(ctx, c.path)

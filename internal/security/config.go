@@ -62,8 +62,8 @@ type Config struct {
 	// modes and owners are. Only mounts then check these.
 	IgnoreModes bool `toml:"ignore_modes"`
 	// Private refuses callers without a certificate, token or S3 key, except these users of
-	// this host: root, the server's own, the one who ran sudo, and those in admin_uids, read_uids,
-	// gateway.write_uids and worker.descriptor_uids. Mode "auto" is always private, and `up` unless mode is "off".
+	// this host: root, the server's own, the one who ran sudo, and those in admin_uids, read_uids
+	// and gateway.write_uids. It is for the modes "permissive" and "off": "auto" is always private.
 	Private bool `toml:"private"`
 	// LocalRoots are the directories below which file:// under-stores, and the files that
 	// options of under-stores name, must lie while security is on.

@@ -62,21 +62,30 @@ func absent(file string) bool {
 	return errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ENOTDIR)
 }
 
-// inForeignHome reports whether dir is the default, in a home that is closed to this user. A service
-// may have inherited $HOME from whoever started it.
-func inForeignHome(dir string) bool {
+// inHome reports whether Dir is the default.
+func (c *Config) inHome() bool { return strings.HasSuffix(c.Dir, homeDir) }
+
+// isForeign reports whether Dir is the default and somebody else's. A service may have inherited $HOME
+// from whoever started it, and `sudo -E millrace up` makes ~/.millrace root's.
+func (c *Config) isForeign(role Role) bool {
+	dir := c.Dir
+	if role.isMember() {
+		dir = filepath.Dir(dir)
+	}
 	_, err := os.Stat(dir)
-	return errors.Is(err, fs.ErrPermission) && strings.HasSuffix(dir, homeDir)
+	return errors.Is(err, fs.ErrPermission) && c.inHome()
 }
 
-// readMaterial reads the files of a process of a role.
+// readMaterial reads the files of a process of a role. With errAbsent, m is nil unless there is an authority.
 func readMaterial(cfg *Config, role Role) (m *material, err error) {
 	file := filepath.Join(cfg.Dir, AuthorityFile)
-	if cfg.Dir == "" || absent(file) || inForeignHome(cfg.Dir) {
-		return nil, fmt.Errorf("there is no %s that this user can reach; %w", file, errAbsent)
+	if cfg.Dir == "" || absent(file) || cfg.isForeign(role) {
+		return nil, fmt.Errorf("there is no %s; %w", file, errAbsent)
 	}
 	m = &material{cluster: cfg.Cluster}
-	if m.authorities, err = ReadCertificates(file); err != nil {
+	if m.authorities, err = ReadCertificates(file); errors.Is(err, fs.ErrPermission) {
+		return nil, fmt.Errorf("%w; give these files to this user, or name the user's own by security.dir", err)
+	} else if err != nil {
 		return nil, err
 	}
 	m.roots = poolOf(m.authorities)
@@ -94,7 +103,7 @@ func readMaterial(cfg *Config, role Role) (m *material, err error) {
 		}
 	}
 	if role.isMember() {
-		return nil, fmt.Errorf("there is no %s.crt in %s; %w", role, cfg.Dir, errAbsent)
+		return m, fmt.Errorf("there is no %s.crt in %s; %w", role, cfg.Dir, errAbsent)
 	}
 	if file := filepath.Join(cfg.Dir, tokenFile); !absent(file) {
 		return m, m.readToken(file)

@@ -82,7 +82,10 @@ func (c *Config) policy() access.LocalPolicy {
 }
 
 // ServesAnyHost reports whether other hosts are served without a certificate or token.
-func (t Transport) ServesAnyHost() bool { return t.s == nil || !t.s.cfg.IsPrivate() && !t.Required() }
+func (t Transport) ServesAnyHost() bool { return t.s == nil || t.s.cfg.ServesAnyHost() }
+
+// ServesAnyHost is Transport.ServesAnyHost.
+func (c *Config) ServesAnyHost() bool { return !c.IsPrivate() && c.Mode != Required }
 
 // RanSudo reports whether an account, which may be nil, is Config.SudoUID. That user writes and sets
 // rules, but is no administrator: binding a directory would give them root's files without sudo.

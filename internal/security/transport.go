@@ -64,7 +64,9 @@ func (s *state) read() (*material, error) {
 	}
 	m, err := readMaterial(&s.cfg, s.role)
 	if errors.Is(err, errAbsent) && s.cfg.Mode == Auto && s.cfg.TokenFile == "" && s.now.Load() == nil {
-		err = nil
+		if m == nil || s.cfg.inHome() { // an authority there may be that of a cluster which the user only reads
+			return nil, nil //nolint:nilnil // as said above
+		}
 	}
 	return m, err
 }
@@ -132,8 +134,8 @@ func (c *Config) CheckExposed(role Role) error {
 	}
 	m, err := readMaterial(c, role)
 	if errors.Is(err, errAbsent) || err == nil && m.certificate == nil {
-		return errs.Errorf(errs.Invalid, "other hosts reach this address, and %s lacks %s or %s.crt", cmp.Or(c.Dir, "security.dir"), AuthorityFile, role).
-			WithHint(`either put certificates there (docs/security.md, "Closing an open cluster"), ` +
+		return errs.Errorf(errs.Invalid, "other hosts reach this address, and this process uses no %s.crt with %s from %s", role, AuthorityFile, cmp.Or(c.Dir, "security.dir")).
+			WithHint(`either give it certificates (docs/security.md, "Closing an open cluster"), ` +
 				`or set security.mode = "off", which gives full access to whoever reaches it`)
 	}
 	return err

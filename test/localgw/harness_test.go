@@ -16,6 +16,7 @@ import (
 	"millrace/internal/must"
 	"millrace/internal/testenv"
 	"millrace/test/harness"
+	"millrace/test/hosts"
 )
 
 // waitTimeout bounds every wait for something that must happen.
@@ -24,7 +25,7 @@ const waitTimeout = 60 * time.Second
 // binary is the millrace that TestMain built.
 var binary string
 
-func TestMain(m *testing.M) { os.Exit(buildAndRun(m)) }
+func TestMain(m *testing.M) { os.Exit(hosts.Main(func() int { return buildAndRun(m) }, waitTimeout)) }
 
 func buildAndRun(m *testing.M) int {
 	return testenv.WithProgram(func(program string) int {

@@ -332,9 +332,7 @@ func (s *modeSite) draft(t *testing.T, c *blockio.Conn, p string, r *api.DraftRe
 
 func (s *modeSite) dialWorker(t *testing.T, uid int) *blockio.Conn {
 	t.Helper()
-	c, err := testenv.AsUser(uid, func() (*blockio.Conn, error) {
-		return blockio.Dial(t.Context(), "tcp", s.Workers()[0].Address("data"), blockio.DefaultClientConfig())
-	})
+	c, err := s.user(uid).dialWorker(t.Context(), "tcp", s.Workers()[0].Address("data"))
 	must.OK(t, err)
 	t.Cleanup(func() { c.Close() })
 	return c

@@ -4,14 +4,16 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
 	"millrace/api"
+	"millrace/block"
 	"millrace/blockio"
+	"millrace/client"
 	"millrace/gateway/local/localtest"
 	"millrace/internal/access"
 	"millrace/internal/daemon"
@@ -20,6 +22,7 @@ import (
 	"millrace/internal/testenv"
 	"millrace/launch/process"
 	"millrace/test/harness"
+	"millrace/test/hosts"
 )
 
 // The users of the tests of `up`: one who ran sudo, one in security.read_uids, and one in no list.
@@ -29,7 +32,8 @@ const sudoUser, listedUser, stranger = 61021, 61022, 61023
 type upSite struct {
 	*harness.Up
 
-	socket string // the gateway's
+	socket string             // the gateway's
+	admin  security.Transport // of a site with certificates
 }
 
 func newUpSite(t *testing.T, env []string, flags ...string) *upSite {
@@ -56,7 +60,7 @@ const upContent = "only for the owner of up"
 // attempt is a request that needs a level.
 type attempt struct {
 	needs access.Level
-	do    func(localUser) error
+	do    func(caller) error
 }
 
 // setsRules stands for the level of the user who ran sudo, in the table of attempts.
@@ -65,12 +69,12 @@ const setsRules = access.Write
 // attempts returns requests for each port and socket, and fails for one that it has none for.
 func (s *upSite) attempts(t *testing.T) map[string]attempt {
 	t.Helper()
-	ctx, all := t.Context(), map[string]attempt{}
+	ctx, all, ticket := t.Context(), map[string]attempt{}, s.ticket(t)
 	for line, needs := range map[string]access.Level{
 		"cat /f": access.Read, "ls /": access.Read, "status": access.Read, "load /f": access.Load, "put - /UID": access.Write,
-		"pin /f": setsRules, "ufs add /etc-UID file://" + t.TempDir(): access.Admin,
+		"pin /f": setsRules, "ufs set / copies=1": access.Admin,
 	} {
-		all[line] = attempt{needs, func(u localUser) error { return u.command(ctx, line) }}
+		all[line] = attempt{needs, func(u caller) error { return u.command(ctx, line) }}
 	}
 	addresses := daemon.Running(s.Data)
 	if len(addresses) != 4 {
@@ -78,16 +82,19 @@ func (s *upSite) attempts(t *testing.T) map[string]attempt {
 	}
 	for role, ports := range addresses {
 		for port, at := range ports {
-			add := func(what string, needs access.Level, do func(localUser) error) {
+			if strings.HasPrefix(at, "[::]:") || strings.HasPrefix(at, "0.0.0.0:") {
+				at = hosts.ClientAddress + at[strings.LastIndex(at, ":"):]
+			}
+			add := func(what string, needs access.Level, do func(caller) error) {
 				all[role+" "+port+": "+what] = attempt{needs, do}
 			}
 			request := func(method, page string, needs access.Level) {
-				add(page, needs, func(u localUser) error {
+				add(page, needs, func(u caller) error {
 					return u.request(ctx, at, method, strings.ReplaceAll(page, "UID", fmt.Sprint(u.uid)))
 				})
 			}
 			call := func(method string) {
-				add(method, access.Admin, func(u localUser) error { return u.call(ctx, at, method) })
+				add(method, access.Admin, func(u caller) error { return u.call(ctx, at, method) })
 			}
 			switch kind, _, _ := strings.Cut(role, "-"); kind + " " + port {
 			case "master http":
@@ -101,15 +108,15 @@ func (s *upSite) attempts(t *testing.T) map[string]attempt {
 			case "master grpc":
 				call(api.WriteService_Committed_FullMethodName)
 			case "master raft":
-				add("connect", access.Admin, func(u localUser) error { return u.speakRaft(ctx, at, 0) })
+				add("connect", access.Admin, func(u caller) error { return u.speakRaft(ctx, at, 0) })
 			case "worker grpc":
 				call(api.WorkerService_Figures_FullMethodName)
 			case "worker data":
-				add("write", access.Write, func(u localUser) error { return u.writeAtWorker(ctx, at) })
-				add("connect", access.Read, func(u localUser) error { return u.greetWorker(t, "tcp", at) })
+				add("write", access.Write, func(u caller) error { return u.writeAtWorker(ctx, at) })
+				add("read", access.Read, func(u caller) error { return u.readAtWorker(ctx, "tcp", at, ticket) })
 			case "worker unix":
 				must.OK(t, errors.Join(os.Chmod(filepath.Dir(at), 0o711), os.Chmod(at, 0o666))) // as an operator might
-				add("connect", access.Read, func(u localUser) error { return u.greetWorker(t, "unix", at) })
+				add("read", access.Read, func(u caller) error { return u.readAtWorker(ctx, "unix", at, ticket) })
 			case "gateway s3":
 				request("GET", "/all/f", access.Read)
 				request("GET", "/all?list-type=2", access.Read)
@@ -118,12 +125,12 @@ func (s *upSite) attempts(t *testing.T) map[string]attempt {
 				request("GET", "/webhdfs/v1/?op=LISTSTATUS", access.Read)
 				request("PUT", "/webhdfs/v1/web-UID?op=MKDIRS", access.Write)
 			case "gateway unix":
-				add("read", access.Read, func(u localUser) error { return readItem(u.dialGateway(t, at), object{"path": "/f"}) })
-				add("list", access.Read, func(u localUser) error {
+				add("read", access.Read, func(u caller) error { return readItem(u.dialGateway(t, at), object{"path": "/f"}) })
+				add("list", access.Read, func(u caller) error {
 					return failure(u.dialGateway(t, at).Call(object{"op": "list", "path": "/"}, nil))
 				})
-				add("watch", access.Read, func(u localUser) error { return failure(u.dialGateway(t, at).Call(object{"op": "watch"}, nil)) })
-				add("mkdir", access.Write, func(u localUser) error {
+				add("watch", access.Read, func(u caller) error { return failure(u.dialGateway(t, at).Call(object{"op": "watch"}, nil)) })
+				add("mkdir", access.Write, func(u caller) error {
 					return failure(u.dialGateway(t, at).Call(object{"op": "mkdir", "path": fmt.Sprint("/socket-", u.uid)}, nil))
 				})
 			default:
@@ -134,18 +141,29 @@ func (s *upSite) attempts(t *testing.T) map[string]attempt {
 	return all
 }
 
-func (u localUser) greetWorker(t *testing.T, network, address string) error {
-	t.Helper()
-	c, err := testenv.AsUser(u.uid, func() (*blockio.Conn, error) {
-		return blockio.Dial(t.Context(), network, address, blockio.DefaultClientConfig())
-	})
+func (u caller) readAtWorker(ctx context.Context, network, address string, ticket *block.Ticket) error {
+	c, err := u.dialWorker(ctx, network, address)
 	if err != nil {
 		return err
 	}
-	return c.Close()
+	defer c.Close()
+	return failure(c.OpenRead(ctx, ticket, make([]byte, len(upContent)), 0, blockio.ReadOptions{}))
 }
 
-func (u localUser) dialGateway(t *testing.T, socket string) *localtest.Conn {
+// ticket returns that of /f, as if a caller had stolen it.
+func (s *upSite) ticket(t *testing.T) *block.Ticket {
+	t.Helper()
+	cfg := client.DefaultConfig()
+	cfg.Masters, cfg.Security = []string{s.Masters}, s.admin
+	c, err := client.Dial(t.Context(), cfg, slog.New(slog.DiscardHandler), nil)
+	must.OK(t, err)
+	defer c.Close()
+	e, err := c.Stat(t.Context(), "/f", client.StatOptions{})
+	must.OK(t, err)
+	return e.Ticket
+}
+
+func (u caller) dialGateway(t *testing.T, socket string) *localtest.Conn {
 	t.Helper()
 	c, err := testenv.AsUser(u.uid, func() (*localtest.Conn, error) { return localtest.Dial(t.Context(), socket) })
 	must.OK(t, err)
@@ -158,7 +176,7 @@ func (s *upSite) try(t *testing.T, levels map[int]access.Level) {
 	t.Helper()
 	for name, a := range s.attempts(t) {
 		for uid, level := range levels {
-			err, want := a.do(localUser{s.Masters, uid}), fmt.Sprint("add ", uid, " to the server")
+			err, want := a.do(caller{master: s.Masters, uid: uid}), fmt.Sprint("add ", uid, " to the server")
 			if level >= a.needs && err != nil || level < a.needs && !strings.Contains(fmt.Sprint(err), want) {
 				t.Errorf("uid %d, %s: %v", uid, name, err)
 			} else if level == 0 {
@@ -170,7 +188,7 @@ func (s *upSite) try(t *testing.T, levels map[int]access.Level) {
 
 func TestUpServesItsOwners(t *testing.T) {
 	t.Parallel()
-	s := newUpSite(t, []string{"MILLRACE_SECURITY_PRIVATE=false"}) // as in a file from `config default`
+	s := newUpSite(t, nil)
 	s.checkFilesArePrivate(t)
 	s.try(t, map[int]access.Level{sudoUser: access.Write, listedUser: access.Load, stranger: 0})
 
@@ -219,26 +237,5 @@ func TestAllowOtherOpensOnlyTheMountOfUp(t *testing.T) {
 func TestUpWithSecurityOffServesAll(t *testing.T) {
 	t.Parallel()
 	s := newUpSite(t, []string{"MILLRACE_SECURITY_MODE=off"})
-	must.OK(t, localUser{s.Masters, stranger}.command(t.Context(), "cat /f"))
-}
-
-// With certificates, a stranger needs a token, which then works for any user.
-func TestUpWithCertificatesServesTokens(t *testing.T) {
-	t.Parallel()
-	ctx, dir := t.Context(), t.TempDir()
-	ca, err := security.CreateAuthority(dir+"/ca", "test", time.Hour)
-	must.OK(t, err)
-	for _, role := range []security.Role{security.Master, security.Worker, security.Gateway, security.Admin} {
-		must.OK(t, ca.Issue(dir+"/host", role, "host", time.Hour))
-	}
-	s := newUpSite(t, []string{"MILLRACE_SECURITY_DIR=" + dir + "/host"})
-	s.try(t, map[int]access.Level{stranger: 0})
-
-	must.OK(t, errors.Join(ca.Trust(dir+"/guest"), os.Chmod(dir, 0o755), os.Chown(dir+"/guest", stranger, stranger)))
-	guest, cat := localUser{s.Masters, stranger}, "cat /f"
-	says(t, fmt.Sprint(guest.command(ctx, cat, "MILLRACE_SECURITY_DIR="+dir+"/guest")), "security.read_uids")
-	must.OK(t, failure(s.Run(ctx, "access", "grant", "guest", "read", "/")))
-	token, err := s.Run(ctx, "tokens", "create", "guest")
-	must.OK(t, errors.Join(err, os.WriteFile(dir+"/guest/token", []byte(token), 0o600), os.Chown(dir+"/guest/token", stranger, stranger)))
-	must.OK(t, guest.command(ctx, cat, "MILLRACE_SECURITY_DIR="+dir+"/guest"))
+	must.OK(t, caller{master: s.Masters, uid: stranger}.command(t.Context(), "cat /f"))
 }

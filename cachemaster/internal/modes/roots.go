@@ -19,7 +19,8 @@ type knownRoot struct {
 }
 
 // rootAttr returns the attributes of a file system's root, given those that the namespace shows. It shows
-// none under write-back, or when the under-store is slow. During an outage the last ones hold.
+// none under write-back, or when the under-store is slow. During an outage the last ones hold;
+// if there are none, callers to whom modes apply are refused.
 func (g *Guard) rootAttr(ctx context.Context, m fsm.Mount, shown *attr.Attr) (*attr.Attr, error) {
 	if access.HasMode(shown) {
 		g.roots.Add(m.ID, knownRoot{shown, time.Now()})
@@ -29,15 +30,14 @@ func (g *Guard) rootAttr(ctx context.Context, m fsm.Mount, shown *attr.Attr) (*a
 	if known && time.Since(last.asked) < access.Fresh {
 		return last.attr, nil
 	}
-	optional := known || m.Back != nil // which goes on without its under-store
-	if optional {
+	if known {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(context.WithoutCancel(ctx), rootTimeout)
 		defer cancel()
 	}
 	if info, err := g.Namespace.Below(ctx, namespace.Place{Mount: m}); err == nil {
 		last.attr = info.Attr
-	} else if !optional {
+	} else if !known {
 		return nil, err
 	}
 	g.roots.Add(m.ID, knownRoot{last.attr, time.Now()})
