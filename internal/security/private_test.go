@@ -1,7 +1,9 @@
 package security_test
 
 import (
+	"cmp"
 	"net"
+	"sync"
 	"testing"
 
 	"millrace/internal/access"
@@ -33,15 +35,17 @@ func TestWhomAPrivateServerAdmits(t *testing.T) {
 		cfg           security.Config
 		local, remote access.Level
 	}{
-		{security.Config{}, access.Load, access.Admin},
-		{security.Config{Private: true, ReadUIDs: []int{user + 1}, SudoUID: user + 2}, 0, 0},
-		{security.Config{Private: true, ReadUIDs: []int{user}}, access.Load, 0},
-		{security.Config{Private: true, ReadUIDs: []int{access.EveryUID}}, access.Load, 0},
-		{security.Config{Private: true, WriteUIDs: []int{user}}, access.Write, 0},
-		{security.Config{Private: true, SudoUID: user}, access.Write, 0},
-		{security.Config{Private: true, AdminUIDs: []int{user}}, access.Admin, 0},
+		{security.Config{}, 0, 0},
+		{security.Config{Mode: security.Off}, access.Load, access.Admin},
+		{security.Config{Mode: security.Off, Private: true}, 0, 0},
+		{security.Config{ReadUIDs: []int{user + 1}, SudoUID: user + 2}, 0, 0},
+		{security.Config{ReadUIDs: []int{user}}, access.Load, 0},
+		{security.Config{ReadUIDs: []int{access.EveryUID}}, access.Load, 0},
+		{security.Config{WriteUIDs: []int{user}}, access.Write, 0},
+		{security.Config{SudoUID: user}, access.Write, 0},
+		{security.Config{AdminUIDs: []int{user}}, access.Admin, 0},
 	} {
-		tc.cfg.Mode, tc.cfg.ReloadInterval = security.Auto, security.DefaultConfig().ReloadInterval
+		tc.cfg.Mode, tc.cfg.ReloadInterval = cmp.Or(tc.cfg.Mode, security.Auto), security.DefaultConfig().ReloadInterval
 		server := securitytest.Open(t, tc.cfg, security.Master)
 		for nc, want := range map[net.Conn]access.Level{local: tc.local, fromAnotherHost{}: tc.remote} {
 			u := server.UserOf(nc)
@@ -59,14 +63,26 @@ func TestMembersDistrustThePortsOfOtherUsers(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	var server sync.WaitGroup
+	defer server.Wait()
 	defer l.Close()
+	server.Go(func() { // it speaks no TLS
+		for nc, err := l.Accept(); err == nil; nc, err = l.Accept() {
+			nc.Close()
+		}
+	})
+	withCA := securitytest.New(t).Config("", "").Dir
 	for _, tc := range []struct {
 		role   security.Role
 		admins []int
+		dir    string
 		trusts bool
-	}{{security.Worker, nil, false}, {security.Master, nil, false}, {security.Worker, []int{61031}, true}, {security.Client, nil, true}} {
+	}{
+		{security.Worker, nil, "", false}, {security.Master, nil, "", false}, {security.Worker, []int{61031}, "", true},
+		{security.Client, nil, "", true}, {security.Client, nil, withCA, false}, {security.Client, []int{61031}, withCA, true},
+	} {
 		cfg := security.DefaultConfig()
-		cfg.Dir, cfg.AdminUIDs = t.TempDir(), tc.admins
+		cfg.Dir, cfg.AdminUIDs = tc.dir, tc.admins
 		nc, err := securitytest.Open(t, cfg, tc.role).Dial(t.Context(), "tcp", l.Addr().String())
 		if err == nil {
 			nc.Close()

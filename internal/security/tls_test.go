@@ -161,7 +161,7 @@ func TestFilesChange(t *testing.T) {
 	cfg.Mode = security.Required
 	closed := securitytest.Open(t, cfg, security.Master)
 	change(os.Remove(authorities))
-	if closed.Reload(); server.On() || !closed.On() {
+	if closed.Reload(); !server.On() || !closed.On() {
 		t.Errorf("without files, auto is on: %v, required is on: %v", server.On(), closed.On())
 	}
 	_, err := security.Open(cfg, security.Master, slog.New(slog.DiscardHandler))

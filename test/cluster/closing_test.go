@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -26,7 +27,7 @@ func TestOffToOnAndBack(t *testing.T) {
 	t.Parallel()
 	c := prepare(t, 3, 4, func(cfg *Config) {
 		cfg.Hosts = true // so that reads go by TCP
-		cfg.Env = []string{"MILLRACE_SECURITY_RELOAD_INTERVAL=50ms", "MILLRACE_SECURITY_LOCAL_ROOTS=" + filepath.Dir(cfg.Dir)}
+		cfg.Env = []string{"MILLRACE_SECURITY_MODE=off", "MILLRACE_SECURITY_RELOAD_INTERVAL=50ms", "MILLRACE_SECURITY_LOCAL_ROOTS=" + filepath.Dir(cfg.Dir)}
 	})
 	m, w := c.Masters(), c.Workers()
 	members := []*Process{w[0], m[0], w[1], m[1], w[2], m[2], w[3]}
@@ -103,13 +104,22 @@ func TestOffToOnAndBack(t *testing.T) {
 	}
 
 	first, second := securitytest.New(t), securitytest.New(t)
-	changeMembers(func(p *Process) error { return p.Certify(first.Authority) })
+	for _, p := range members {
+		must.OK(t, p.Certify(first.Authority))
+	}
+	restart(security.Permissive)
 	shows(security.Permissive, len(members), true)
 	admin := first.Config(security.Admin, "root").Dir
-	must.OK(t, harness.Until(bounded(t), func() error { _, err := c.RunAs(t.Context(), admin, "access", "grant", "ann", "read", "/"); return err }))
+	asAdmin := func(args ...string) error {
+		tool := c.Tool()
+		tool.Env = append(slices.Clone(tool.Env), "MILLRACE_SECURITY_MODE=auto", "MILLRACE_SECURITY_DIR="+admin)
+		_, err := harness.Run(t.Context(), tool, args...)
+		return err
+	}
+	must.OK(t, harness.Until(bounded(t), func() error { return asAdmin("access", "grant", "ann", "read", "/") }))
 	changeUser(first.Issue(cfg.Dir, security.Client, "ann", securitytest.Life))
 	shows(security.Permissive, len(members), false)
-	restart(security.Required)
+	restart(security.Auto)
 	shows(security.Required, len(members), false)
 
 	changeAll(second.Trust)
@@ -119,12 +129,12 @@ func TestOffToOnAndBack(t *testing.T) {
 		return os.Rename(filepath.Join(second.Config("", "").Dir, security.AuthorityFile), filepath.Join(dir, security.AuthorityFile))
 	})
 	must.OK(t, second.Trust(admin))
-	if _, err := c.RunAs(t.Context(), admin, "ls", "/"); err == nil || !strings.Contains(err.Error(), "unknown authority") {
+	if err := asAdmin("ls", "/"); err == nil || !strings.Contains(err.Error(), "unknown authority") {
 		t.Errorf("with a certificate of the first authority: %v", err)
 	}
 
-	restart(security.Auto)
-	changeAll(func(dir string) error { return os.Remove(filepath.Join(dir, security.AuthorityFile)) })
+	restart(security.Permissive)
+	restart(security.Off)
 	shows(security.Permissive, 0, false)
 	c.run(t, "cat", "/f0000.bin")
 	t.Logf("%d files were read", l.reads.Load())

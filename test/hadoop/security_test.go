@@ -35,7 +35,8 @@ func (s *site) as(t *testing.T, uid int) caller {
 func TestCallersWithoutSecurity(t *testing.T) {
 	testenv.Require(t, testenv.Root)
 	t.Parallel()
-	s := newNativeSite(t, nil)
+	s := newNativeSite(t, func(cfg *harness.Config) { cfg.Env = append(cfg.Env, "MILLRACE_SECURITY_READ_UIDS=4002") })
+	wantText(t, s.as(t, 4003).send(t, "GET /?op=LISTSTATUS", ""), "AccessControlException", "read_uids")
 	s.as(t, 4001).play(t, `
 		PUT /d/f?op=CREATE < bytes
 		GET /d?op=GETFILESTATUS => "owner":"4001"

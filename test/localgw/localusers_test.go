@@ -17,7 +17,7 @@ func TestLocalUsersWithoutSecurity(t *testing.T) {
 	t.Parallel()
 	testenv.Require(t, testenv.Root)
 	const reader, writer, admin = 61011, 61012, 61013
-	env := []string{fmt.Sprint("MILLRACE_GATEWAY_WRITE_UIDS=", writer), fmt.Sprint("MILLRACE_SECURITY_ADMIN_UIDS=", admin)}
+	env := []string{fmt.Sprint("MILLRACE_SECURITY_READ_UIDS=", reader), fmt.Sprint("MILLRACE_GATEWAY_WRITE_UIDS=", writer), fmt.Sprint("MILLRACE_SECURITY_ADMIN_UIDS=", admin)}
 	s := newSiteWith(t, env, "256MiB", "write=through", "ttl=100ms")
 	s.write(t, "d/f", "f", 10)
 	must.OK(t, errors.Join(os.Chmod(s.source, 0o777), os.Chmod(s.source+"/d/f", 0o644)))

@@ -1,6 +1,7 @@
 package localgw
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io/fs"

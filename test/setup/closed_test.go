@@ -2,40 +2,22 @@ package setup
 
 import (
 	"os"
-	"slices"
 	"strings"
 	"testing"
 
 	"millrace/internal/must"
 )
 
-// closing returns the steps of three hosts with those of docs/security.md at their places.
-func closing(t *testing.T) []step {
+// checkGrants does what docs/security.md says. With -v it is a transcript of what a
+// user can do and what she cannot.
+func checkGrants(t *testing.T, s site) {
 	t.Helper()
 	text, err := os.ReadFile("../../docs/security.md")
 	must.OK(t, err)
-	body, err := section(string(text), "## A closed cluster")
+	body, err := section(string(text), "## Tokens and grants")
 	must.OK(t, err)
-	more, all := steps(body), documented(t)
-	at := func(title string) int {
-		return slices.IndexFunc(all, func(s step) bool { return strings.Contains(s.where, title) })
-	}
-	for _, s := range more {
-		t.Logf("\n%s", s.text)
-	}
-	all = slices.Insert(all, at("The mount."), more[2:]...)
-	return slices.Insert(all, at("Start."), more[:2]...)
-}
-
-// TestClosedCluster does what docs/security.md says. With -v it is a transcript of what a
-// user can do and what she cannot.
-func TestClosedCluster(t *testing.T) {
-	s := setUp(t, closing(t))
+	must.OK(t, steps(body)[0].do(t.Context(), s.all))
 	a, b := s.all[0], s.all[1]
-	for _, m := range s.all {
-		m.readAll(t, s.files)
-	}
-	content(t, a)
 	var said strings.Builder
 	try := func(m *machine, dir, command, want string) {
 		t.Helper()
@@ -62,7 +44,7 @@ func TestClosedCluster(t *testing.T) {
 	try(a, "a", "millrace access revoke ann /images/a", " of client/ann is stopped")
 	try(a, "a", "millrace jobs schedules", "stopped: ann may no longer load /images/a")
 	try(b, "ann", "millrace access grant ann read /", "ann may not administer /")
-	try(b, "nobody", "MILLRACE_SECURITY_MODE=auto millrace ls /", "plain connections are refused")
+	try(b, "nobody", "unshare -n sh -c 'ip link set lo up; millrace worker --listen 0.0.0.0:1 --data-listen 0.0.0.0:2 --data-dir /run/open'", `or set security.mode = "off"`)
 	try(b, "eve", "millrace certs init --ca own && millrace certs issue admin eve --ca own && cat ann/ca.crt >>eve/ca.crt && millrace ls /", "admin/eve is signed by the unknown authority")
 	try(a, "a", "millrace ufs add /etc file:///etc", "/etc is not below security.local_roots")
 	try(a, "a", "millrace ufs add /k s3://datasets --ufs-opt endpoint=http://10.77.0.2:9000 --ufs-opt credentials_file=/etc/passwd", "/etc/passwd is not below")

@@ -180,6 +180,10 @@ func TestJoinedCluster(t *testing.T) {
 
 	// Users read through the mount, and run commands by a token. Writing takes a grant.
 	b.run(t, asUser+"cmp /mnt/millrace/small /mnt/millrace/small")
+	b.run(t, asUser+`sh -ec 'curl -sfL http://localhost:7791/webhdfs/v1/small?op=OPEN | cmp - /mnt/millrace/small
+		curl -sf http://localhost:7790/datasets/small | cmp - /mnt/millrace/small'`)
+	b.refused(t, "b may not write", asUser+"curl -s --fail-with-body -X DELETE http://localhost:7791/webhdfs/v1/small?op=DELETE")
+	b.refused(t, "DNS rebinding", asUser+"curl -s --fail-with-body -H Host:page.example http://localhost:7790/datasets/small")
 	b.refused(t, "run this with sudo, or ask for a token", asUser+"millrace ls /")
 	b.run(t, `millrace access grant ann read /images; mkdir -p /run/home/.millrace/security; cd /run/home/.millrace/security
 		(umask 077; millrace tokens create ann >token); chown -R 65534 /run/home; `+asUser+`millrace ls /images | grep -q b`)

@@ -167,6 +167,8 @@ func TestThreeHosts(t *testing.T) {
 		again(t, m)
 		content(t, m)
 	}
+	checkGrants(t, site)
+	all[0].run(t, `millrace certs issue worker,client d --ca ca --dir d; millrace --config /etc/millrace.toml access grant d read /`)
 
 	dead := leads(t, all)
 	_, err := n.Isolate(t.Context(), dead.name)

@@ -46,8 +46,12 @@ func TestFileOfAnotherHost(t *testing.T) {
 		out, err := m.sh(t.Context(), "bin/millrace config check /etc/millrace.toml 2>&1")
 		must.OK(t, err)
 		if s.hosts[0] == m.address {
-			if len(out) > 0 {
-				t.Errorf("its own file: %s", out)
+			if strings.Count(string(out), `or set security.mode = "off"`) != 2 {
+				t.Errorf("its own file without certificates: %s", out)
+			}
+			if said := m.run(t, `bin/millrace certs init --ca ca >/dev/null 2>&1; bin/millrace certs issue master,worker a --ca ca --dir /etc/millrace/security >/dev/null
+				bin/millrace config check /etc/millrace.toml 2>&1`); said != "" {
+				t.Errorf("its own file: %s", said)
 			}
 			alone := founders.ReplaceAllString(s.text, "")
 			must.OK(t, m.write(t.Context(), s.file, alone))
