@@ -45,7 +45,7 @@ func TestChangesAreFollowed(t *testing.T) {
 			{func() { m.Err = errs.Unavailable }, ""},
 			{func() { time.Sleep(time.Hour) }, errs.Unavailable.Error()},
 			{func() { m.Err, m.Grants["ann"] = nil, nil }, "ann may not read /a"},
-			{func() { os.Remove(filepath.Join(cfg.Dir, security.AuthorityFile)); through.Reload() }, ""},
+			{func() { os.Remove(filepath.Join(cfg.Dir, security.AuthorityFile)); through.Reload() }, "ann may not read /a"},
 		} {
 			step.change()
 			time.Sleep(access.Fresh)

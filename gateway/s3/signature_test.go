@@ -139,8 +139,9 @@ func TestKeysFile(t *testing.T) {
 	if s, ok := k.secret("b"); !ok || s != "hidden2" {
 		t.Error("the second key is not known")
 	}
-	// The file is replaced, and then damaged.
-	for _, text := range []string{"[a]\naws_access_key_id = c\naws_secret_access_key = hidden3\n", "[a"} {
+	// The file is replaced, damaged, and repaired.
+	const newKey = "[a]\naws_access_key_id = c\naws_secret_access_key = hidden3\n"
+	for _, text := range []string{newKey, "[a", newKey} {
 		if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
 			t.Fatal(err)
 		}
@@ -148,9 +149,16 @@ func TestKeysFile(t *testing.T) {
 		if _, ok := k.secret("a"); ok {
 			t.Error("an old key is still good")
 		}
-		if _, ok := k.secret("c"); !ok {
-			t.Error("the new key is not")
+		if _, ok := k.secret("c"); ok != (text == newKey) {
+			t.Errorf("with %q, the new key is good: %v", text, ok)
 		}
+	}
+	if err := os.Remove(file); err != nil {
+		t.Fatal(err)
+	}
+	k.checked = time.Time{}
+	if _, ok := k.secret("c"); ok {
+		t.Error("a key outlasts its file")
 	}
 }
 

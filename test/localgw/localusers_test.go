@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 
@@ -59,4 +60,13 @@ func TestLocalUsersWithoutSecurity(t *testing.T) {
 	if _, err := os.Stat(fmt.Sprint(s.source, "/", reader)); err == nil {
 		t.Error("the reader has written a file")
 	}
+
+	// The mode of a bound directory that is gone cannot be checked.
+	private := filepath.Join(t.TempDir(), "private")
+	must.OK(t, os.Mkdir(private, 0o700))
+	s.run(t, "ufs", "add", "/back", "file://"+private, "--ufs-opt", "write=back", "--ufs-opt", "copies=1")
+	must.OK(t, caller{master: master.Address("grpc")}.command(ctx, "put - /back/f"))
+	must.OK(t, os.Rename(private, private+".away"))
+	must.OK(t, failure(s.Run(ctx, "cat", "/back/f")))
+	says(t, s.user(reader).command(ctx, "cat /back/f", "MILLRACE_CLIENT_RETRY_FOR=100ms"), "the mode of /back cannot be checked")
 }

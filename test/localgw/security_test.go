@@ -7,6 +7,7 @@ import (
 	"crypto/x509"
 	"encoding/base64"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -159,7 +160,9 @@ func (s *securedSite) refusesByS3(t *testing.T) {
 	says(t, getObject(ctx, ann, "a/none"), "NoSuchKey")
 	says(t, getObject(ctx, ann, "b/f"), "AccessDenied: ann may not read /b/f")
 	says(t, getObject(ctx, ann, "b/none"), "AccessDenied")
-	says(t, getObject(ctx, s.s3As("ann", "http"), "a/f"), "Plain connections are refused")
+	// This user is known by uid, and so needs neither TLS nor a key.
+	says(t, s.user(os.Geteuid()).request(ctx, s.address, "GET", "/all/b/f"), "ann may not read /b/f")
+	must.OK(t, errors.Join(getObject(ctx, s.s3As("ann", "http"), "a/f"), s.user(os.Geteuid()).request(ctx, s.address, "GET", "/all/a/f")))
 	list, err := ann.ListObjectsV2(ctx, &s3.ListObjectsV2Input{Bucket: aws.String("all")})
 	must.OK(t, err)
 	if len(list.Contents) != 1 || *list.Contents[0].Key != "a/f" {

@@ -159,7 +159,7 @@ func (s *upSite) ticket(t *testing.T) *block.Ticket {
 	c, err := client.Dial(t.Context(), cfg, slog.New(slog.DiscardHandler), nil)
 	must.OK(t, err)
 	defer c.Close()
-	e, err := c.Stat(t.Context(), "/f", client.StatOptions{})
+	e, err := c.Stat(t.Context(), "/f", client.StatOptions{WithTicket: true})
 	must.OK(t, err)
 	return e.Ticket
 }

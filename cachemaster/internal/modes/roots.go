@@ -8,6 +8,8 @@ import (
 	"millrace/cachemaster/namespace"
 	"millrace/internal/access"
 	"millrace/internal/attr"
+	"millrace/internal/errs"
+	"millrace/ufs"
 )
 
 // rootTimeout bounds the wait for attributes that the guard can do without.
@@ -35,7 +37,11 @@ func (g *Guard) rootAttr(ctx context.Context, m fsm.Mount, shown *attr.Attr) (*a
 		ctx, cancel = context.WithTimeout(context.WithoutCancel(ctx), rootTimeout)
 		defer cancel()
 	}
-	if info, err := g.Namespace.Below(ctx, namespace.Place{Mount: m}); err == nil {
+	info, err := g.Namespace.Below(ctx, namespace.Place{Mount: m})
+	if err == nil && info.Type != ufs.Dir {
+		err = errs.Errorf(errs.Unavailable, "the mode of %s cannot be checked, since its under-store's directory is missing", m.Path)
+	}
+	if err == nil {
 		last.attr = info.Attr
 	} else if !known {
 		return nil, err
