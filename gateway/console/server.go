@@ -100,7 +100,7 @@ func (s *Server) Register(ops *daemon.OpsServer) {
 
 // serveFile sends a file of the console, which is the same for everybody.
 func (s *Server) serveFile(w http.ResponseWriter, r *http.Request) error {
-	if c := daemon.CallerOf(r); !c.TLS && (c.Refused != nil || c.User.Excluded && s.security.On()) { // a token needs TLS
+	if c := daemon.CallerOf(r); !c.TLS && (s.security.Required() || c.User.Excluded && s.security.On()) { // a token needs TLS
 		w.Header().Set("Location", "https://"+r.Host+"/")
 		w.WriteHeader(http.StatusTemporaryRedirect)
 		return nil

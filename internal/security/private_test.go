@@ -78,8 +78,12 @@ func TestMembersDistrustThePortsOfOtherUsers(t *testing.T) {
 		dir    string
 		trusts bool
 	}{
-		{security.Worker, nil, "", false}, {security.Master, nil, "", false}, {security.Worker, []int{61031}, "", true},
-		{security.Client, nil, "", true}, {security.Client, nil, withCA, false}, {security.Client, []int{61031}, withCA, true},
+		{security.Worker, nil, "", false},
+		{security.Master, nil, "", false},
+		{security.Worker, []int{61031}, "", true},
+		{security.Client, nil, "", true},
+		{security.Client, nil, withCA, false},
+		{security.Client, []int{61031}, withCA, true},
 	} {
 		cfg := security.DefaultConfig()
 		cfg.Dir, cfg.AdminUIDs = tc.dir, tc.admins
