@@ -110,7 +110,8 @@ class Gateway:
         command = [tool("MILLRACE_BINARY"), "gateway", "--masters", self.cluster.masters]
         command += ["--unix-socket", self.socket, "--data-dir", str(self.folder / "g")]
         command += ["--s3-listen", "127.0.0.1:0", "--http-listen", "127.0.0.1:0"]
-        self.program = Program(command, self.folder / "g.log", self.cluster.s3.env)
+        env = self.cluster.s3.env | {"MILLRACE_SECURITY_READ_UIDS": "65534"}
+        self.program = Program(command, self.folder / "g.log", env)
 
         def answers() -> bool:
             with socket.socket(socket.AF_UNIX) as s:
