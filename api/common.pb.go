@@ -1292,7 +1292,9 @@ type Attr struct {
 	Acl           []byte                 `protobuf:"bytes,11,opt,name=acl,proto3" json:"acl,omitempty"`         // mode grants nobody more than this does
 	DefaultAcl    []byte                 `protobuf:"bytes,12,opt,name=default_acl,json=defaultAcl,proto3" json:"default_acl,omitempty"`
 	KeepsAcls     bool                   `protobuf:"varint,13,opt,name=keeps_acls,json=keepsAcls,proto3" json:"keeps_acls,omitempty"`
-	Followed      bool                   `protobuf:"varint,14,opt,name=followed,proto3" json:"followed,omitempty"` // the rest of the entry describes what this symbolic link leads to
+	Followed      bool                   `protobuf:"varint,14,opt,name=followed,proto3" json:"followed,omitempty"`                 // the rest of the entry describes what this symbolic link leads to
+	Via           []byte                 `protobuf:"bytes,15,opt,name=via,proto3" json:"via,omitempty"`                            // the target of the symbolic link that a read-only directory has followed
+	ReadOnly      bool                   `protobuf:"varint,16,opt,name=read_only,json=readOnly,proto3" json:"read_only,omitempty"` // it comes from a directory or HDFS that is bound read-only
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1421,6 +1423,20 @@ func (x *Attr) GetKeepsAcls() bool {
 func (x *Attr) GetFollowed() bool {
 	if x != nil {
 		return x.Followed
+	}
+	return false
+}
+
+func (x *Attr) GetVia() []byte {
+	if x != nil {
+		return x.Via
+	}
+	return nil
+}
+
+func (x *Attr) GetReadOnly() bool {
+	if x != nil {
+		return x.ReadOnly
 	}
 	return false
 }
@@ -2427,7 +2443,7 @@ const file_common_proto_rawDesc = "" +
 	"\x04kind\x18\x01 \x01(\rR\x04kind\x12%\n" +
 	"\x0eleader_address\x18\x02 \x01(\tR\rleaderAddress\x12\x12\n" +
 	"\x04hint\x18\x03 \x01(\tR\x04hint\x12\x18\n" +
-	"\aoutside\x18\x1e \x01(\bR\aoutside\"\xe8\x02\n" +
+	"\aoutside\x18\x1e \x01(\bR\aoutside\"\x97\x03\n" +
 	"\x04Attr\x12\x12\n" +
 	"\x04mode\x18\x01 \x01(\rR\x04mode\x12\x10\n" +
 	"\x03uid\x18\x02 \x01(\rR\x03uid\x12\x10\n" +
@@ -2445,7 +2461,9 @@ const file_common_proto_rawDesc = "" +
 	"defaultAcl\x12\x1d\n" +
 	"\n" +
 	"keeps_acls\x18\r \x01(\bR\tkeepsAcls\x12\x1a\n" +
-	"\bfollowed\x18\x0e \x01(\bR\bfollowed\"\xd7\x04\n" +
+	"\bfollowed\x18\x0e \x01(\bR\bfollowed\x12\x10\n" +
+	"\x03via\x18\x0f \x01(\fR\x03via\x12\x1b\n" +
+	"\tread_only\x18\x10 \x01(\bR\breadOnly\"\xd7\x04\n" +
 	"\x05Inode\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12\x12\n" +
 	"\x04type\x18\x02 \x01(\rR\x04type\x12\x14\n" +

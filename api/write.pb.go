@@ -1211,7 +1211,6 @@ func (x *RemoveFilesReply) GetRemoved() []bool {
 type XattrsRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Path          []byte                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`
-	HiddenAttr    bool                   `protobuf:"varint,2,opt,name=hidden_attr,json=hiddenAttr,proto3" json:"hidden_attr,omitempty"` // asks for the attributes that a read-only file system does not show, instead
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1253,18 +1252,9 @@ func (x *XattrsRequest) GetPath() []byte {
 	return nil
 }
 
-func (x *XattrsRequest) GetHiddenAttr() bool {
-	if x != nil {
-		return x.HiddenAttr
-	}
-	return false
-}
-
 type XattrsReply struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Xattrs        []*Xattr               `protobuf:"bytes,1,rep,name=xattrs,proto3" json:"xattrs,omitempty"`
-	Target        *Attr                  `protobuf:"bytes,2,opt,name=target,proto3" json:"target,omitempty"` // with hidden_attr: of what the path leads to
-	Link          *Attr                  `protobuf:"bytes,3,opt,name=link,proto3" json:"link,omitempty"`     // and of the path itself, if that is a symbolic link
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1302,20 +1292,6 @@ func (*XattrsReply) Descriptor() ([]byte, []int) {
 func (x *XattrsReply) GetXattrs() []*Xattr {
 	if x != nil {
 		return x.Xattrs
-	}
-	return nil
-}
-
-func (x *XattrsReply) GetTarget() *Attr {
-	if x != nil {
-		return x.Target
-	}
-	return nil
-}
-
-func (x *XattrsReply) GetLink() *Attr {
-	if x != nil {
-		return x.Link
 	}
 	return nil
 }
@@ -1414,15 +1390,11 @@ const file_write_proto_rawDesc = "" +
 	"\x04name\x18\x01 \x01(\fR\x04name\x12\x10\n" +
 	"\x03tag\x18\x02 \x01(\fR\x03tag\",\n" +
 	"\x10RemoveFilesReply\x12\x18\n" +
-	"\aremoved\x18\x01 \x03(\bR\aremoved\"D\n" +
+	"\aremoved\x18\x01 \x03(\bR\aremoved\"#\n" +
 	"\rXattrsRequest\x12\x12\n" +
-	"\x04path\x18\x01 \x01(\fR\x04path\x12\x1f\n" +
-	"\vhidden_attr\x18\x02 \x01(\bR\n" +
-	"hiddenAttr\"\x8b\x01\n" +
+	"\x04path\x18\x01 \x01(\fR\x04path\"9\n" +
 	"\vXattrsReply\x12*\n" +
-	"\x06xattrs\x18\x01 \x03(\v2\x12.millrace.v2.XattrR\x06xattrs\x12)\n" +
-	"\x06target\x18\x02 \x01(\v2\x11.millrace.v2.AttrR\x06target\x12%\n" +
-	"\x04link\x18\x03 \x01(\v2\x11.millrace.v2.AttrR\x04link*\x9b\x01\n" +
+	"\x06xattrs\x18\x01 \x03(\v2\x12.millrace.v2.XattrR\x06xattrs*\x9b\x01\n" +
 	"\x06EditOp\x12\x17\n" +
 	"\x13EDIT_OP_UNSPECIFIED\x10\x00\x12\x12\n" +
 	"\x0eEDIT_OP_REMOVE\x10\x01\x12\x12\n" +
@@ -1499,33 +1471,31 @@ var file_write_proto_depIdxs = []int32{
 	23, // 9: millrace.v2.EditReply.entry:type_name -> millrace.v2.Entry
 	17, // 10: millrace.v2.RemoveFilesRequest.files:type_name -> millrace.v2.ListedFile
 	24, // 11: millrace.v2.XattrsReply.xattrs:type_name -> millrace.v2.Xattr
-	22, // 12: millrace.v2.XattrsReply.target:type_name -> millrace.v2.Attr
-	22, // 13: millrace.v2.XattrsReply.link:type_name -> millrace.v2.Attr
-	3,  // 14: millrace.v2.WriteService.Committed:input_type -> millrace.v2.CommittedRequest
-	5,  // 15: millrace.v2.WriteService.KeepAttributes:input_type -> millrace.v2.KeepAttributesRequest
-	7,  // 16: millrace.v2.WriteService.AwaitHolders:input_type -> millrace.v2.AwaitHoldersRequest
-	9,  // 17: millrace.v2.WriteService.OpenWrite:input_type -> millrace.v2.OpenWriteRequest
-	11, // 18: millrace.v2.WriteService.Unreserve:input_type -> millrace.v2.UnreserveRequest
-	13, // 19: millrace.v2.WriteService.Edit:input_type -> millrace.v2.EditRequest
-	16, // 20: millrace.v2.WriteService.RemoveFiles:input_type -> millrace.v2.RemoveFilesRequest
-	19, // 21: millrace.v2.WriteService.Xattrs:input_type -> millrace.v2.XattrsRequest
-	25, // 22: millrace.v2.WriteService.Forward:input_type -> millrace.v2.S3Request
-	1,  // 23: millrace.v2.WriteService.AuthorizeDraft:input_type -> millrace.v2.AuthorizeDraftRequest
-	4,  // 24: millrace.v2.WriteService.Committed:output_type -> millrace.v2.CommittedReply
-	6,  // 25: millrace.v2.WriteService.KeepAttributes:output_type -> millrace.v2.KeepAttributesReply
-	8,  // 26: millrace.v2.WriteService.AwaitHolders:output_type -> millrace.v2.AwaitHoldersReply
-	10, // 27: millrace.v2.WriteService.OpenWrite:output_type -> millrace.v2.OpenWriteReply
-	12, // 28: millrace.v2.WriteService.Unreserve:output_type -> millrace.v2.UnreserveReply
-	15, // 29: millrace.v2.WriteService.Edit:output_type -> millrace.v2.EditReply
-	18, // 30: millrace.v2.WriteService.RemoveFiles:output_type -> millrace.v2.RemoveFilesReply
-	20, // 31: millrace.v2.WriteService.Xattrs:output_type -> millrace.v2.XattrsReply
-	26, // 32: millrace.v2.WriteService.Forward:output_type -> millrace.v2.S3Reply
-	2,  // 33: millrace.v2.WriteService.AuthorizeDraft:output_type -> millrace.v2.AuthorizeDraftReply
-	24, // [24:34] is the sub-list for method output_type
-	14, // [14:24] is the sub-list for method input_type
-	14, // [14:14] is the sub-list for extension type_name
-	14, // [14:14] is the sub-list for extension extendee
-	0,  // [0:14] is the sub-list for field type_name
+	3,  // 12: millrace.v2.WriteService.Committed:input_type -> millrace.v2.CommittedRequest
+	5,  // 13: millrace.v2.WriteService.KeepAttributes:input_type -> millrace.v2.KeepAttributesRequest
+	7,  // 14: millrace.v2.WriteService.AwaitHolders:input_type -> millrace.v2.AwaitHoldersRequest
+	9,  // 15: millrace.v2.WriteService.OpenWrite:input_type -> millrace.v2.OpenWriteRequest
+	11, // 16: millrace.v2.WriteService.Unreserve:input_type -> millrace.v2.UnreserveRequest
+	13, // 17: millrace.v2.WriteService.Edit:input_type -> millrace.v2.EditRequest
+	16, // 18: millrace.v2.WriteService.RemoveFiles:input_type -> millrace.v2.RemoveFilesRequest
+	19, // 19: millrace.v2.WriteService.Xattrs:input_type -> millrace.v2.XattrsRequest
+	25, // 20: millrace.v2.WriteService.Forward:input_type -> millrace.v2.S3Request
+	1,  // 21: millrace.v2.WriteService.AuthorizeDraft:input_type -> millrace.v2.AuthorizeDraftRequest
+	4,  // 22: millrace.v2.WriteService.Committed:output_type -> millrace.v2.CommittedReply
+	6,  // 23: millrace.v2.WriteService.KeepAttributes:output_type -> millrace.v2.KeepAttributesReply
+	8,  // 24: millrace.v2.WriteService.AwaitHolders:output_type -> millrace.v2.AwaitHoldersReply
+	10, // 25: millrace.v2.WriteService.OpenWrite:output_type -> millrace.v2.OpenWriteReply
+	12, // 26: millrace.v2.WriteService.Unreserve:output_type -> millrace.v2.UnreserveReply
+	15, // 27: millrace.v2.WriteService.Edit:output_type -> millrace.v2.EditReply
+	18, // 28: millrace.v2.WriteService.RemoveFiles:output_type -> millrace.v2.RemoveFilesReply
+	20, // 29: millrace.v2.WriteService.Xattrs:output_type -> millrace.v2.XattrsReply
+	26, // 30: millrace.v2.WriteService.Forward:output_type -> millrace.v2.S3Reply
+	2,  // 31: millrace.v2.WriteService.AuthorizeDraft:output_type -> millrace.v2.AuthorizeDraftReply
+	22, // [22:32] is the sub-list for method output_type
+	12, // [12:22] is the sub-list for method input_type
+	12, // [12:12] is the sub-list for extension type_name
+	12, // [12:12] is the sub-list for extension extendee
+	0,  // [0:12] is the sub-list for field type_name
 }
 
 func init() { file_write_proto_init() }

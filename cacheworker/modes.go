@@ -14,7 +14,6 @@ import (
 	"millrace/internal/access"
 	"millrace/internal/errs"
 	"millrace/internal/nspath"
-	"millrace/internal/ufskind"
 	"millrace/ufs"
 )
 
@@ -50,7 +49,7 @@ func (w *Worker) newModeGuard() *modeGuard {
 }
 
 func keepsModes(m *api.UFSMount) bool {
-	return hasTree(m) || m.GetIndexed() || ufs.ShowsModes(m.GetOptions(), ufskind.Of(m.GetUri()).FileSystem)
+	return hasTree(m) || m.GetIndexed() || ufs.ShowsModes(m.GetUri(), m.GetOptions())
 }
 
 // covers reports whether modes may restrict a path.

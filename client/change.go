@@ -146,17 +146,6 @@ func (c *Client) Xattrs(ctx context.Context, path string) (map[string][]byte, er
 	return all, nil
 }
 
-// HiddenAttr returns the attributes that the entries of a read-only directory or HDFS lack: those of what path leads to,
-// and those of path itself if that is a symbolic link. In other under-stores it is ErrUnsupported.
-func (c *Client) HiddenAttr(ctx context.Context, path string) (target, link *Attr, err error) {
-	err = c.askWrites(ctx, "read attributes of", path, func(ctx context.Context, writes api.WriteServiceClient, p []byte) error {
-		reply, err := writes.Xattrs(ctx, &api.XattrsRequest{Path: p, HiddenAttr: true})
-		target, link = wire.ToAttr(reply.GetTarget()), wire.ToAttr(reply.GetLink())
-		return err
-	})
-	return target, link, err
-}
-
 // Symlink makes a symbolic link at path. To copy one, set a.Origin to its Attr.Origin.
 func (c *Client) Symlink(ctx context.Context, path, target string, a AttrChange) (*Entry, error) {
 	r := &api.EditRequest{Op: api.EditOp_EDIT_OP_SYMLINK, To: []byte(target), Attr: wire.FromChange(a), Origin: []byte(a.Origin)}

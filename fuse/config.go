@@ -327,6 +327,7 @@ func (c *Config) look() (fileattr.Look, error) {
 			l.PrivateTo = c.SudoUID
 		}
 	}
+	l.Sole = l.UID != 0 && !c.AllowOther
 	if c.UID >= 0 {
 		l.UID = uint32(c.UID)
 	}

@@ -20,6 +20,7 @@ import (
 	"millrace/fuse/internal/treefs"
 	"millrace/internal/errs"
 	"millrace/internal/nspath"
+	"millrace/internal/ufskind"
 )
 
 // unlockAtEnd bounds the freeing of locks when the mount ends.
@@ -65,11 +66,11 @@ func (m *Mount) decide(ctx context.Context) (t terms, err error) {
 	} else if !t.Root.Dir {
 		return t, errs.E(errs.NotDir, "stat", m.root, nil)
 	}
-	showsWritable := sync.OnceValues(func() (bool, error) { return m.showsWritable(ctx, t.Root) })
+	showsWritable := sync.OnceValues(func() (bool, error) { return m.shows(ctx, t.Root.Writable, isWritable) })
 	if t.Look.Writes, err = m.writes(showsWritable); err != nil {
 		return t, err
 	}
-	t.Look.ACLs = m.hasACLs(t.Root, t.Look.Writes, showsWritable)
+	t.Look.ACLs = m.hasACLs(ctx, t.Root, t.Look.Writes, showsWritable)
 	t.Forwarded = m.forwardedLocks(t.Look.Writes, showsWritable)
 	return t, nil
 }
@@ -172,26 +173,33 @@ func (m *Mount) writes(showsWritable func() (bool, error)) (bool, error) {
 	}
 }
 
-// showsWritable reports whether the mount has an under-store that can be written.
-func (m *Mount) showsWritable(ctx context.Context, root *client.Entry) (bool, error) {
+func isWritable(s client.UFSMount) bool {
+	return s.Options["write"] == "through" || s.Options["write"] == "back"
+}
+
+// shows reports whether the mount has an under-store of some kind. atRoot says that its root is known to be in one.
+func (m *Mount) shows(ctx context.Context, atRoot bool, kind func(client.UFSMount) bool) (bool, error) {
 	c, ok := m.client.(Changer)
-	if !ok || root.Writable {
+	if !ok || atRoot {
 		return ok, nil
 	}
 	stores, err := c.ListUFS(ctx)
 	return slices.ContainsFunc(stores, func(s client.UFSMount) bool {
-		return (s.Options["write"] == "through" || s.Options["write"] == "back") && (nspath.Within(s.Path, m.root) || nspath.Within(m.root, s.Path))
+		return kind(s) && (nspath.Within(s.Path, m.root) || nspath.Within(m.root, s.Path))
 	}), err
 }
 
 // hasACLs reports whether the kernel is to enforce them. It then asks for that of each file, so a mount
-// of read-only buckets goes without.
-func (m *Mount) hasACLs(root *client.Entry, writes bool, showsWritable func() (bool, error)) bool {
+// goes without if it has only read-only buckets, or read-only under-stores for one user.
+func (m *Mount) hasACLs(ctx context.Context, root *client.Entry, writes bool, showsWritable func() (bool, error)) bool {
 	switch _, ok := m.client.(Changer); {
 	case !ok || m.cfg.NoACL || m.look.FileModeSet || m.look.DirModeSet:
 		return false
 	case writes || root.Inode() != nil:
 		return true
+	case m.cfg.AllowOther:
+		found, err := m.shows(ctx, root.Attr.IsKept(), func(s client.UFSMount) bool { return isWritable(s) || ufskind.Of(s.URI).FileSystem })
+		return found || err != nil
 	default:
 		writable, err := showsWritable()
 		return writable || err != nil

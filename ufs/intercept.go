@@ -177,15 +177,6 @@ func (i interceptedAttributes) SetAttr(ctx context.Context, path string, c attr.
 	return callThrough(ctx, i.around, &Call{Method: "SetAttr", Path: path}, func() (Info, error) { return i.next.SetAttr(ctx, path, c) })
 }
 
-// AttrOf implements Attributes.
-func (i interceptedAttributes) AttrOf(ctx context.Context, path string) (target, link *attr.Attr, err error) {
-	err = i.around(ctx, &Call{Method: "AttrOf", Path: path}, func() (err error) {
-		target, link, err = i.next.AttrOf(ctx, path)
-		return err
-	})
-	return target, link, err
-}
-
 // Xattrs implements Attributes.
 func (i interceptedAttributes) Xattrs(ctx context.Context, path string) (map[string][]byte, error) {
 	return callThrough(ctx, i.around, &Call{Method: "Xattrs", Path: path}, func() (map[string][]byte, error) { return i.next.Xattrs(ctx, path) })

@@ -118,8 +118,8 @@ const (
 	IndexOff    = "off"
 )
 
-// ShowsModes reports whether the options of an under-store have it show modes and owners.
-func ShowsModes(options map[string]string, isFileSystem bool) bool {
+// ShowsModes reports whether an under-store shows modes and owners before an attribute index is found in it.
+func ShowsModes(uri string, options map[string]string) bool {
 	index := options[OptionIndex]
-	return isFileSystem && Writable(options) || index != "" && index != IndexOff
+	return ufskind.Of(uri).FileSystem || index != "" && index != IndexOff
 }

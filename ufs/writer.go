@@ -157,9 +157,6 @@ type Copier interface {
 type Attributes interface {
 	// SetAttr changes attributes, those of a symbolic link itself. The tag may change.
 	SetAttr(ctx context.Context, path string, c attr.Change) (Info, error)
-	// AttrOf returns the attributes that the Info of a read-only store lacks: those of what path leads to,
-	// and those of path itself if that is a symbolic link.
-	AttrOf(ctx context.Context, path string) (target, link *attr.Attr, err error)
 	// Xattrs returns the extended attributes whose names begin with "user.".
 	Xattrs(ctx context.Context, path string) (map[string][]byte, error)
 	// Symlink makes a symbolic link; errs.Unsupported where there are none.

@@ -16,7 +16,8 @@ func FromAttr(a *attr.Attr) *api.Attr {
 	}
 	m := &api.Attr{Mode: a.Mode, Uid: a.UID, Gid: a.GID, AtimeNs: FromTime(a.ATime), CtimeNs: FromTime(a.CTime), Link: []byte(a.Link)}
 	m.Indexed, m.Unset, m.Origin, m.Followed = a.Indexed, uint32(a.Unset), []byte(a.Origin), a.Followed
-	m.Acl, m.DefaultAcl, m.KeepsAcls = []byte(a.ACL), []byte(a.DefaultACL), a.KeepsACLs
+	m.Acl, m.DefaultAcl, m.KeepsAcls, m.Via = []byte(a.ACL), []byte(a.DefaultACL), a.KeepsACLs, []byte(a.Via)
+	m.ReadOnly = a.ReadOnly
 	if i := a.Inode; i != nil {
 		m.Inode = &api.Inode{
 			Number: i.Number, Type: i.Type, Links: i.Links, Device: i.Device, Bytes: i.Bytes,
@@ -38,6 +39,7 @@ func ToAttr(m *api.Attr) *attr.Attr {
 		ATime: ToTime(m.GetAtimeNs()), CTime: ToTime(m.GetCtimeNs()), Link: string(m.GetLink()),
 		Indexed: m.GetIndexed(), Unset: attr.Unset(m.GetUnset()), Origin: attr.Origin(m.GetOrigin()), Followed: m.GetFollowed(),
 		ACL: attr.ACL(m.GetAcl()), DefaultACL: attr.ACL(m.GetDefaultAcl()), KeepsACLs: m.GetKeepsAcls(),
+		Via: string(m.GetVia()), ReadOnly: m.GetReadOnly(),
 	}
 	if i := m.GetInode(); i != nil {
 		a.Inode = &attr.Inode{

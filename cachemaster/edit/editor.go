@@ -9,7 +9,6 @@ import (
 	lru "github.com/hashicorp/golang-lru/v2"
 
 	"millrace/cachemaster/namespace"
-	"millrace/internal/attr"
 	"millrace/internal/errs"
 	"millrace/internal/fairshare"
 	"millrace/ufs"
@@ -223,23 +222,4 @@ func (e *Editor) Xattrs(ctx context.Context, p string) (map[string][]byte, error
 		return nil, err
 	}
 	return e.providerOf(at.Mount).xattrs(ctx, at)
-}
-
-// HiddenAttr is ufs.Attributes.AttrOf for a name in a read-only file system, and errs.Unsupported for any other.
-func (e *Editor) HiddenAttr(ctx context.Context, p string) (target, link *attr.Attr, err error) {
-	at, err := e.writable(p)
-	if !errors.Is(err, errs.ReadOnly) || at.Mount.Tree() != nil || !namespace.IsFileSystem(at.Mount) {
-		return nil, nil, errs.Unsupported
-	}
-	store, release, err := e.stores.Use(ctx, at.Mount)
-	if err != nil {
-		return nil, nil, err
-	}
-	defer release()
-	keeper, ok := ufs.As[ufs.Attributes](store)
-	if !ok {
-		return nil, nil, errs.Unsupported
-	}
-	target, link, err = keeper.AttrOf(ctx, at.Path)
-	return target, link, fromStore(err)
 }

@@ -78,6 +78,9 @@ func (e *Editor) Committed(paths []string) {
 	e.reserved.end(paths...)
 }
 
+// Closed tells clients that a directory has lost permissions, so that they ask again who may read what is below it.
+func (e *Editor) Closed(dir string) { e.tell(nil, []string{dir}) }
+
 // stat describes p, by the zero File if nothing is there.
 func (e *Editor) stat(ctx context.Context, p string, fresh bool) (f namespace.File, err error) {
 	if fresh {

@@ -248,7 +248,7 @@ func (l *linkWalk) lineOf(ctx context.Context, info *ufs.Info) (*manifest.Line, 
 }
 
 func lacksLine(info *ufs.Info, line *manifest.Line) bool {
-	return info.Type == ufs.File && (line == nil || line.Tag != info.Tag)
+	return info.Type == ufs.File && (line == nil || line.Tag != info.Tag && !line.Copied)
 }
 
 func isDamage(unread error) bool { return unread != nil && !errors.Is(unread, errs.Permission) }
@@ -318,7 +318,7 @@ func (l *linkWalk) matching(ctx context.Context, line *manifest.Line, info *ufs.
 		}
 	}
 	switch {
-	case line == nil || line.Tag == info.Tag:
+	case line == nil || line.Tag == info.Tag || line.Copied:
 	case line.Link == "" && attr.IsPrivate(line.Mode):
 		line = new(*line)
 		line.MTime, line.Xattrs = nil, nil

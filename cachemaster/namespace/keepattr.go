@@ -3,6 +3,7 @@ package namespace
 import (
 	"cmp"
 	"context"
+	"strings"
 	"syscall"
 
 	"millrace/cachemaster/fsm"
@@ -115,6 +116,19 @@ func (n *Namespace) KeepPrivate(ctx context.Context, at Place, c attr.Change) er
 	return n.enter(ctx, at.Mount, l.x, amend(nil, &ufs.Info{Path: at.Path, Type: ufs.File}, attr.Change{Mode: c.Mode, UID: c.UID, GID: c.GID}, Created))
 }
 
+// KeepLines enters the lines of a copy job.
+func (n *Namespace) KeepLines(ctx context.Context, m fsm.Mount, lines []*manifest.Line) error {
+	l, changed := n.walkOf(m), make([]string, len(lines))
+	for i, line := range lines {
+		changed[i] = strings.TrimSuffix(string(line.Path), "/")
+	}
+	if err := l.loadOwn(ctx, changed[0]); err != nil {
+		return err
+	}
+	defer n.linesChanged(m, changed)
+	return n.enter(ctx, m, l.x, lines...)
+}
+
 // Moved has the line of a name follow a rename or a removal. shown is what the name was shown as if it had a line, and
 // to is the zero value after a removal.
 func (n *Namespace) Moved(ctx context.Context, from Place, shown, to ufs.Info) error {
@@ -131,7 +145,7 @@ func (n *Namespace) Moved(ctx context.Context, from Place, shown, to ufs.Info) e
 	case to.Type == 0:
 	case old != nil && shown.Attr != nil:
 		l := manifest.NewLine(to.Key(), old.Kind(), string(old.Link), old.Attr())
-		if l.Tag, l.Origin = to.Tag, old.Origin; old.Link == "" && old.Tag != shown.Tag {
+		if l.Tag, l.Origin, l.Copied = to.Tag, old.Origin, old.Copied; old.Link == "" && old.Tag != shown.Tag {
 			l.MTime = nil
 		}
 		lines = append(lines, l)

@@ -25,7 +25,7 @@ func attrCost(i *ufs.Info) int {
 	if i.Attr == nil {
 		return len(i.Link)
 	}
-	return metaAttrCost + len(i.Attr.Link) + len(i.Attr.ACL) + len(i.Attr.DefaultACL)
+	return metaAttrCost + len(i.Attr.Link) + len(i.Attr.Via) + len(i.Attr.ACL) + len(i.Attr.DefaultACL)
 }
 
 // mountVersion names an under-store mount as it was since its last change, so

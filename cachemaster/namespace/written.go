@@ -133,7 +133,7 @@ func (n *Namespace) MakeDir(at Place, mkdir func() (ufs.Info, error)) (ufs.Info,
 }
 
 // withAttr adds to a directory of the mount table the attributes that it has in a
-// writable file system, or in a native one.
+// file system, a tree or an attribute index.
 func (n *Namespace) withAttr(ctx context.Context, index uint64, f File) File {
 	m, rel := f.Mount, f.Info.Path
 	if m.Back != nil {
@@ -142,7 +142,7 @@ func (n *Namespace) withAttr(ctx context.Context, index uint64, f File) File {
 			return f
 		}
 	}
-	if m.Native == nil && (!ufs.Writable(m.Options) || !IsFileSystem(m)) {
+	if !IsFileSystem(m) {
 		if m.ID != 0 && n.indexOf(m) != nil {
 			ctx, cancel := context.WithTimeout(ctx, rootTimeout)
 			defer cancel()

@@ -1,6 +1,7 @@
 package transfer
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -37,7 +38,6 @@ type getter struct {
 	// writing is held shared while a file is copied, and exclusively while a write error
 	// is examined.
 	writing sync.RWMutex
-	noAttr  sync.Map // the IDs of the under-stores that hide no attributes
 
 	mu sync.Mutex
 	// unfinished are the directories that get their attributes when all files are there, the innermost first.
@@ -60,9 +60,6 @@ func Get(ctx context.Context, c *client.Client, src, dst string, o GetOptions) (
 		return Stats{}, errs.E(errs.IsDir, "get", src, nil).WithHint("copy a directory with -r")
 	}
 	g := &getter{ignoreTimes: o.IgnoreTimes}
-	if e, _, err = g.withAttr(ctx, c, e); err != nil {
-		return Stats{}, err
-	}
 	if fi, err := os.Stat(dst); err == nil && fi.IsDir() && src != "/" {
 		dst = filepath.Join(dst, path.Base(src))
 	}
@@ -102,23 +99,6 @@ func Get(ctx context.Context, c *client.Client, src, dst string, o GetOptions) (
 	})
 }
 
-// withAttr adds the attributes that a read-only file system does not show. link is nil unless it has followed one.
-func (g *getter) withAttr(ctx context.Context, c *client.Client, e *client.Entry) (_ *client.Entry, link *client.Attr, err error) {
-	if _, none := g.noAttr.Load(e.MountID); none || e.Attr != nil || e.Writable {
-		return e, nil, nil
-	}
-	whole := *e
-	whole.Attr, link, err = c.HiddenAttr(ctx, e.Path)
-	switch {
-	case errors.Is(err, errs.Unsupported):
-		g.noAttr.Store(e.MountID, true)
-		return e, nil, nil
-	case e.Dir && (errors.Is(err, errs.Permission) || errors.Is(err, errs.NotFound)): // above the caller's grants, or its list will fail
-		return e, nil, nil
-	}
-	return &whole, link, err
-}
-
 // replaceable refuses a destination that a rename would destroy: a device, pipe, socket
 // or symbolic link.
 func replaceable(dst string) error {
@@ -147,15 +127,14 @@ func (g *getter) tree(ctx context.Context, src string, like *client.Entry, dst, 
 			return errs.E(errs.Invalid, opGet, e.Path, errors.New("its name leads out of the destination"))
 		}
 		dst, rel := filepath.Join(dst, name), path.Join(rel, name)
-		e, link, err := g.withAttr(ctx, g.client, e)
-		if link != nil && attr.StaysWithin(rel, link.Link) {
-			e.Attr = link
-		} else if link != nil {
+		switch via := cmp.Or(e.Attr, &client.Attr{}).Via; {
+		case via == "":
+		case attr.StaysWithin(rel, via):
+			e = &client.Entry{Path: e.Path, Attr: &client.Attr{Link: via}}
+		default:
 			rel = "." // what is below lies elsewhere
 		}
 		switch {
-		case err != nil:
-			g.failFile(ctx, e, err)
 		case isTree(e):
 			if err := g.to.Mkdir(dst, firstMode(e)); err != nil {
 				g.failFile(ctx, e, err)
@@ -237,9 +216,6 @@ func (g *getter) current(ctx context.Context, e *client.Entry, dst string) (*cli
 	err := g.version(ctx, e, dst)
 	if errors.Is(err, errs.Stale) {
 		now, again := g.client.Stat(ctx, e.Path, client.StatOptions{WithTicket: true}) // after a stale read, the client bypasses the cache
-		if again == nil {
-			now, _, again = g.withAttr(ctx, g.client, now)
-		}
 		if again == nil && !now.Dir && now.FileID != e.FileID {
 			g.totalBytes.Add(now.Size - e.Size)
 			return now, g.version(ctx, now, dst)

@@ -1,6 +1,7 @@
 package attr
 
 import (
+	"cmp"
 	"encoding/binary"
 	"iter"
 	"math"
@@ -64,6 +65,23 @@ func (l ACL) entries() iter.Seq[entry] {
 // ACLOf returns the ACL that is equivalent to a mode.
 func ACLOf(mode uint32) ACL {
 	return encode(entry{tagOwner, mode >> 6 & 7, noID}, entry{tagOwningGroup, mode >> 3 & 7, noID}, entry{tagOther, mode & 7, noID})
+}
+
+// Named is the entry of a user or a group.
+type Named struct{ ID, Perm uint32 }
+
+// ExtendedACL returns one with a mask, which is in the group's bits of a mode. owning is what the file's group gets.
+func ExtendedACL(mode, owning uint32, users, groups []Named) ACL {
+	all := []entry{{tagOwner, mode >> 6 & 7, noID}, {tagOwningGroup, owning, noID}, {tagMask, mode >> 3 & 7, noID}, {tagOther, mode & 7, noID}}
+	for tag, names := range map[uint32][]Named{tagUser: users, tagGroup: groups} {
+		for _, n := range names {
+			all = append(all, entry{tag, n.Perm, n.ID})
+		}
+	}
+	slices.SortFunc(all, func(a, b entry) int {
+		return cmp.Or(cmp.Compare(a.tag, b.tag), cmp.Compare(a.id, b.id), cmp.Compare(a.perm, b.perm))
+	})
+	return encode(all...)
 }
 
 // Check refuses what Linux would.

@@ -28,6 +28,8 @@ type Attr struct {
 	Link string
 	// Followed says that the entry of this link describes what it leads to. Otherwise it has no bytes.
 	Followed bool
+	// Via is the target of a symbolic link in a read-only directory, which shows as what it leads to. Link is empty then.
+	Via string
 	// Origin tells clients what a copy of the link has to inherit, if anything.
 	Origin Origin
 	// Inode is nil outside of native under-stores.
@@ -35,7 +37,9 @@ type Attr struct {
 
 	// Indexed says that they come from the attribute index of a bucket. Unset is then as in Inode.
 	Indexed bool
-	// KeepsACLs says that its under-store has ACLs.
+	// ReadOnly tells clients that they come from a directory or HDFS that is bound read-only.
+	ReadOnly bool
+	// KeepsACLs says that ACLs can be set in its under-store.
 	KeepsACLs bool
 	Unset     Unset
 }
@@ -63,7 +67,7 @@ func (a *Attr) Known() Change {
 		return nil
 	}
 	c := Change{Mode: ifSet(UnsetMode, a.Mode), UID: ifSet(UnsetUID, a.UID), GID: ifSet(UnsetGID, a.GID)}
-	if a.KeepsACLs {
+	if a.KeepsACLs || a.ACL != "" {
 		c = c.WithStoredACLs(a.ACL, a.DefaultACL)
 	}
 	return c

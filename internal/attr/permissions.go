@@ -24,6 +24,25 @@ func (a *Attr) Apply(c Change) {
 	a.Mode, a.ACL, a.DefaultACL = p.Mode, p.ACL, p.DefaultACL
 }
 
+// Behind takes from a the permissions of all who might not be able to search a directory on the way to it.
+func (a *Attr) Behind(dir *Attr) {
+	searches := func(shift uint) bool { return dir.Mode>>shift&1 != 0 }
+	owner, group, other := searches(6), searches(3), searches(0)
+	if owner && group && other {
+		return
+	}
+	a.ACL = ""
+	if a.UID != dir.UID && (!group || !other) || a.UID == dir.UID && !owner {
+		a.Mode &^= 0o700
+	}
+	if !group || a.GID != dir.GID && !other {
+		a.Mode &^= 0o070
+	}
+	if !other || a.GID != dir.GID && !group {
+		a.Mode &^= 0o007
+	}
+}
+
 // IsPrivate reports whether a mode, which may be nil, keeps anybody from reading.
 func IsPrivate(mode *uint32) bool { return mode != nil && *mode&0o444 != 0o444 }
 

@@ -7,6 +7,7 @@ import (
 
 	"github.com/colinmarc/hdfs/v2"
 
+	"millrace/internal/attr"
 	"millrace/internal/errs"
 	"millrace/ufs"
 )
@@ -44,6 +45,61 @@ func (s *Store) acl(ctx context.Context, path string, st *hdfs.FileStatus) ([]ac
 		return nil, err
 	}
 	return parseACL([]byte(status))
+}
+
+// addACL completes the attributes of path by its access ACL, with this host's numbers for its names.
+// mode has the mask.
+func (s *Store) addACL(ctx context.Context, path string, st *hdfs.FileStatus, mode uint32, a *attr.Attr) error {
+	entries, err := s.acl(ctx, path, st)
+	if kindOfChange(err) == errs.Unsupported { // ACLs were disabled after it was set, and the NameNode still enforces it
+		return nil
+	} else if err != nil {
+		return err
+	}
+	mask := mode >> 3 & 7
+	var users, groups []attr.Named
+	owning, extended := mask, false
+	for _, e := range entries {
+		rights := uint32(e.rights & 7)
+		switch {
+		case e.scope != scopeAccess:
+			continue
+		case e.name == "":
+			owning = rights
+		case e.kind == aclUser && s.users.id(e.name) != unknownID && mask != 0:
+			users = append(users, attr.Named{ID: s.users.id(e.name), Perm: rights})
+		case e.kind == aclGroup && s.groups.id(e.name) != unknownID && mask != 0:
+			groups = append(groups, attr.Named{ID: s.groups.id(e.name), Perm: rights})
+		default: // it cannot be told from others; with an empty mask, Linux ignores the names
+			mode &^= 7 &^ (rights & mask)
+		}
+		extended = true
+	}
+	if a.Mode = mode; extended {
+		l := attr.ExtendedACL(mode, owning, users, groups)
+		if a.Apply(attr.Change{ACL: &l}); l.Check() != nil {
+			a.ACL = ""
+		}
+	}
+	return nil
+}
+
+// modeFor returns the mode that a change is to set. Its ACL cannot be set, so that is the safe mode, unless
+// the file has these very entries: their mask then stays in effect.
+func (s *Store) modeFor(ctx context.Context, path string, c attr.Change) (*uint32, error) {
+	if c.Mode == nil || attr.OrNone(c.ACL) == "" {
+		return c.Mode, nil
+	}
+	st, err := s.status(ctx, path, extras{})
+	if err != nil || !hasACL(st) {
+		return c.Mode, err
+	}
+	want := attr.Permissions{}.With(c)
+	has := &attr.Attr{}
+	if err = s.addACL(ctx, path, st, want.StatMode(), has); has.ACL == want.ACL {
+		return new(want.StatMode()), err
+	}
+	return c.Mode, err
 }
 
 // parseACL returns the entries of an AclStatusProto.

@@ -26,29 +26,12 @@ const modeBits = 0o1777
 
 func modeOf(st *hdfs.FileStatus) uint32 { return st.GetPermission().GetPerm() & modeBits }
 
-// AttrOf implements ufs.Attributes.
-func (s *Store) AttrOf(ctx context.Context, path string) (target, link *attr.Attr, err error) {
-	const op = "read attributes of"
-	if err := s.check(ctx, op, path); err != nil {
-		return nil, nil, err
-	}
-	st, err := s.status(ctx, path, extras{})
-	if err != nil {
-		return nil, nil, s.fail(op, path, err)
-	}
-	return s.storedAttr(st), nil, nil
-}
-
-// attrOf returns ufs.Info.Attr.
+// attrOf returns ufs.Info.Attr, without an ACL.
 func (s *Store) attrOf(st *hdfs.FileStatus) *attr.Attr {
-	if !s.writable {
-		return nil
-	}
-	return s.storedAttr(st)
-}
-
-func (s *Store) storedAttr(st *hdfs.FileStatus) *attr.Attr {
 	a := &attr.Attr{Mode: modeOf(st), UID: s.users.id(st.GetOwner()), GID: s.groups.id(st.GetGroup())}
+	if hasACL(st) {
+		a.Mode &^= 0o077
+	}
 	if ms := st.GetAccessTime(); ms != 0 {
 		a.ATime = time.UnixMilli(clamp(ms))
 	}
@@ -66,7 +49,7 @@ func (s *Store) SetAttr(ctx context.Context, path string, c attr.Change) (ufs.In
 	if err != nil {
 		return ufs.Info{}, s.failChange(op, path, err)
 	}
-	info, err := s.info(path, st)
+	info, err := s.describe(ctx, path, st)
 	return info, s.failChange(op, path, err)
 }
 
@@ -84,7 +67,7 @@ func (s *Store) Copy(ctx context.Context, from ufs.Object, to ufs.Draft, over st
 			if st, err = s.apply(ctx, to.Path, wanted{Change: to.Attr, isNew: true}); err != nil {
 				return backend.Unconfirmed(err) // the time, which is in the tag, may be set
 			}
-			info, err = s.info(to.Path, st)
+			info, err = s.describe(ctx, to.Path, st)
 			return err
 		})
 	}
@@ -105,6 +88,9 @@ func (s *Store) apply(ctx context.Context, path string, want wanted) (st *hdfs.F
 	const fieldMTime, fieldATime = 2, 3
 	times := slices.Concat(varintField(fieldMTime, millis(want.MTime)), varintField(fieldATime, millis(want.ATime)))
 	name := s.path(path)
+	if want.Mode, err = s.modeFor(ctx, path, want.Change); err != nil {
+		return nil, err
+	}
 	err = s.nameNode.call(ctx, ufs.OpPut, extras{located: true, method: "setTimes", fields: times}, func(c *hdfs.Client) (err error) {
 		if st, err = statusOf(c, name); err != nil || want.IsZero() {
 			return err

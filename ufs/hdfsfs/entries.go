@@ -34,7 +34,7 @@ func (s *Store) rename(ctx context.Context, from ufs.Info, to ufs.Draft, over st
 	case from.Path == to.Path && over == ufs.Absent:
 		return info, ufs.NameTaken()
 	case from.Path == to.Path:
-		return s.info(to.Path, st)
+		return s.describe(ctx, to.Path, st)
 	case over == ufs.Absent:
 		if _, err := s.makeParent(ctx, to.Path, to.Attr); err != nil {
 			return info, err
@@ -55,10 +55,11 @@ func (s *Store) rename(ctx context.Context, from ufs.Info, to ufs.Draft, over st
 // its ID under the new name proves success; without that, a file's error is ufs.ErrUnconfirmed.
 func (s *Store) move(ctx context.Context, from string, st *hdfs.FileStatus, to, over string) (ufs.Info, error) {
 	const fieldOverwrite = 3
-	info, err := s.info(to, st)
+	info, err := s.describe(ctx, from, st)
 	if err != nil {
 		return ufs.Info{}, err
 	}
+	info.Path = to
 	var more extras
 	var files []string
 	if over == ufs.Absent {

@@ -7,6 +7,7 @@ import (
 	"iter"
 	"slices"
 	"strings"
+	"sync"
 
 	"github.com/colinmarc/hdfs/v2"
 
@@ -19,6 +20,9 @@ import (
 // once, unless it is told otherwise.
 const batch = 1000
 
+// aclsAhead bounds the entries whose ACLs are read at a time.
+const aclsAhead = 64
+
 // List streams what is in dir: the children in the order of the NameNode, unless
 // ufs.ListOptions want another, or all files in byte order of their paths. For that a directory
 // is read to its end, and again for each part of the list. Entries that are removed meanwhile
@@ -29,10 +33,16 @@ func (s *Store) List(ctx context.Context, dir string, opts ufs.ListOptions) iter
 			return err
 		}
 		l := &listing{store: s, ctx: ctx, top: dir, opts: opts, emit: emit}
+		var err error
 		if opts.Recursive || opts.Ordered || opts.After != "" {
-			return l.inOrder(dir)
+			err = l.inOrder(dir)
+		} else {
+			err = l.children()
 		}
-		return l.children()
+		if err != nil {
+			return err
+		}
+		return l.flush()
 	})
 }
 
@@ -46,6 +56,7 @@ type listing struct {
 	top   string          // the directory that is listed
 	opts  ufs.ListOptions
 	emit  func(ufs.Info) error
+	held  []entry // that are not shown yet
 }
 
 // children yields what is in one directory.
@@ -54,7 +65,40 @@ func (l *listing) children() error {
 		if err != nil {
 			return l.failed(l.top, err)
 		}
-		if err := l.show(e); err != nil {
+		if err := l.add(e); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// add shows an entry. From one with an ACL on they are held, so that the requests for those run in parallel.
+func (l *listing) add(e entry) error {
+	if l.held = append(l.held, e); len(l.held) < aclsAhead && l.held[0].withACL != nil {
+		return nil
+	}
+	return l.flush()
+}
+
+// flush shows the entries that are held.
+func (l *listing) flush() error {
+	held, failures := l.held, make([]error, len(l.held))
+	l.held = l.held[:0]
+	var requests sync.WaitGroup
+	for i, e := range held {
+		if e.withACL != nil {
+			requests.Go(func() { failures[i] = l.store.addACL(l.ctx, e.info.Path, e.withACL, modeOf(e.withACL), e.info.Attr) })
+		}
+	}
+	requests.Wait()
+	for i, e := range held {
+		var err error
+		if failures[i] != nil {
+			err = l.failed(e.info.Path, failures[i])
+		} else {
+			err = l.show(e)
+		}
+		if err != nil {
 			return err
 		}
 	}
@@ -96,8 +140,9 @@ func (l *listing) failed(dir string, err error) error {
 // entry is what a NameNode lists. Its info says no more than the path if it
 // cannot be shown.
 type entry struct {
-	info  ufs.Info
-	unfit error // why it cannot be shown; nil: it can
+	info    ufs.Info
+	unfit   error            // why it cannot be shown; nil: it can
+	withACL *hdfs.FileStatus // nil unless it has one, which info still lacks
 }
 
 // The reasons why an entry has no place in a tree of files.
@@ -146,6 +191,9 @@ func (l *listing) entry(path string, st *hdfs.FileStatus) (entry, error) {
 	if errors.Is(err, errs.NotFound) {
 		return entry{info: ufs.Info{Path: path}, unfit: errLink}, nil
 	}
+	if hasACL(st) {
+		return entry{info: info, withACL: st}, err
+	}
 	return entry{info: info}, err
 }
 
@@ -186,13 +234,16 @@ func (l *listing) inOrder(dir string) error {
 	for {
 		chunk, more, err := l.sorted(dir, from)
 		if err != nil {
+			if err := l.flush(); err != nil {
+				return err
+			}
 			return l.failed(dir, err)
 		}
 		for _, e := range chunk {
 			if e.info.Type == ufs.Dir && l.opts.Recursive {
 				err = l.inOrder(e.info.Path)
 			} else {
-				err = l.show(e)
+				err = l.add(e)
 			}
 			if err != nil {
 				return err

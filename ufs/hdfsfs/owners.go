@@ -1,25 +1,50 @@
 package hdfsfs
 
 import (
+	"cmp"
+	"context"
 	"os"
+	"os/exec"
 	"os/user"
 	"strconv"
+	"strings"
 	"sync"
+	"time"
 )
 
 const (
-	nobodyID  = 65534
-	maxOwners = 4096 // names that are remembered
+	// unknownID stands for the names that this host lacks. It is not nobody's 65534, as which programs run.
+	unknownID = 65533
+
+	maxOwners     = 4096 // names that are remembered
+	ownersLife    = 10 * time.Minute
+	getentTimeout = 5 * time.Second
 )
 
 // owners translates between HDFS's names of users, or of groups, and this host's numbers.
-// A number without a name is written in digits, and an unknown name is nobody.
+// A number without a name is written in digits.
 type owners struct {
 	// These return their argument if the host does not know it.
 	idOf, nameOf func(string) string
 
-	mu  sync.Mutex
-	ids map[string]uint32
+	mu    sync.Mutex
+	known map[string]string
+	since time.Time // when known was empty
+}
+
+// The fields of a line of getent.
+const fieldName, fieldID = 0, 2
+
+// getent returns a field of an account in the host's directory service; empty if there is none. Without cgo,
+// package user knows only /etc/passwd and /etc/group, and Hadoop's users are usually in LDAP.
+func getent(database, key string, field int) string {
+	ctx, cancel := context.WithTimeout(context.Background(), getentTimeout)
+	defer cancel()
+	out, _ := exec.CommandContext(ctx, "getent", "--", database, key).Output() // an image may lack the program
+	if fields := strings.Split(string(out), ":"); len(fields) > fieldID {
+		return fields[field]
+	}
+	return ""
 }
 
 // newUsers takes self, as whom the store acts, for this process's user if it is unknown.
@@ -30,15 +55,15 @@ func newUsers(self string) *owners {
 				return u.Uid
 			}
 			if name == self {
-				return strconv.Itoa(os.Getuid())
+				return cmp.Or(getent("passwd", name, fieldID), strconv.Itoa(os.Getuid()))
 			}
-			return name
+			return cmp.Or(getent("passwd", name, fieldID), name)
 		},
 		nameOf: func(id string) string {
 			if u, err := user.LookupId(id); err == nil {
 				return u.Username
 			}
-			return id
+			return cmp.Or(getent("passwd", id, fieldName), id)
 		},
 	}
 }
@@ -49,31 +74,22 @@ func newGroups() *owners {
 			if g, err := user.LookupGroup(name); err == nil {
 				return g.Gid
 			}
-			return name
+			return cmp.Or(getent("group", name, fieldID), name)
 		},
 		nameOf: func(id string) string {
 			if g, err := user.LookupGroupId(id); err == nil {
 				return g.Name
 			}
-			return id
+			return cmp.Or(getent("group", id, fieldName), id)
 		},
 	}
 }
 
 func (o *owners) id(name string) uint32 {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	if id, ok := o.ids[name]; ok {
-		return id
-	}
-	id, err := strconv.ParseUint(o.idOf(name), 10, 32)
+	id, err := strconv.ParseUint(o.remembered("name "+name, func() string { return o.idOf(name) }), 10, 32)
 	if err != nil {
-		id = nobodyID
+		return unknownID
 	}
-	if o.ids == nil || len(o.ids) >= maxOwners {
-		o.ids = make(map[string]uint32)
-	}
-	o.ids[name] = uint32(id)
 	return uint32(id)
 }
 
@@ -82,5 +98,18 @@ func (o *owners) name(id *uint32, present string) string {
 	if id == nil || *id == o.id(present) {
 		return present
 	}
-	return o.nameOf(strconv.FormatUint(uint64(*id), 10))
+	digits := strconv.FormatUint(uint64(*id), 10)
+	return o.remembered(digits, func() string { return o.nameOf(digits) })
+}
+
+func (o *owners) remembered(key string, lookUp func() string) string {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if len(o.known) >= maxOwners || time.Since(o.since) > ownersLife {
+		o.known, o.since = make(map[string]string), time.Now()
+	}
+	if _, ok := o.known[key]; !ok {
+		o.known[key] = lookUp()
+	}
+	return o.known[key]
 }

@@ -99,7 +99,7 @@ func (s *Store) Stat(ctx context.Context, path string) (ufs.Info, error) {
 	if err != nil {
 		return ufs.Info{}, s.fail(op, path, err)
 	}
-	info, err := s.info(path, st)
+	info, err := s.describe(ctx, path, st)
 	if err != nil {
 		return ufs.Info{}, s.fail(op, path, err)
 	}
@@ -116,7 +116,16 @@ func (s *Store) status(ctx context.Context, path string, more extras) (*hdfs.Fil
 	return st, err
 }
 
-// info describes a file or directory. A symbolic link is errs.NotFound.
+// describe describes a file or directory. A symbolic link is errs.NotFound.
+func (s *Store) describe(ctx context.Context, path string, st *hdfs.FileStatus) (ufs.Info, error) {
+	info, err := s.info(path, st)
+	if err == nil {
+		err = s.addACL(ctx, path, st, modeOf(st), info.Attr)
+	}
+	return info, err
+}
+
+// info is describe without the request for an ACL. What has one shows as its owner's alone.
 func (s *Store) info(path string, st *hdfs.FileStatus) (ufs.Info, error) {
 	v := versionOf(st)
 	switch st.GetFileType() {

@@ -10,11 +10,8 @@ import (
 	"millrace/internal/attr"
 )
 
-// addACLs completes the attributes of the file or directory at p, unless they are nil.
+// addACLs completes the attributes of the file or directory at p.
 func (p place) addACLs(a *attr.Attr, isDir bool) error {
-	if a == nil {
-		return nil
-	}
 	path := node(p.dir).path() + "/" + p.name
 	read := func(name string) (attr.ACL, error) {
 		return attr.ReadACL(func(buf []byte) (int, error) { return unix.Lgetxattr(path, name, buf) })

@@ -19,8 +19,11 @@ import (
 
 var _ ufs.Attributes = (*Store)(nil)
 
-// describe is Stat of a store that can be written, which shows symbolic links.
+// describe is Stat. Only a store that can be written shows symbolic links.
 func (s *Store) describe(t *tree, path string, flags int) (info ufs.Info, err error) {
+	if !s.writable {
+		return s.follow(t, path, flags)
+	}
 	err = t.at(path, flags, func(dir int, name string) (err error) {
 		info, err = s.describeAt(t, place{dir, name}, path, flags)
 		return err
@@ -125,25 +128,6 @@ func (n node) restamp(old attributes, d ufs.Draft) error {
 	}
 	n.stamp(d.ID)
 	return cmp.Or(n.apply(d.Attr, true), n.flush())
-}
-
-// AttrOf implements ufs.Attributes.
-func (s *Store) AttrOf(ctx context.Context, path string) (target, link *attr.Attr, err error) {
-	_, err = s.change(ctx, "read attributes of", ufs.OpHead, path, nil, func(t *tree) (ufs.Info, error) {
-		return ufs.Info{}, t.at(path, 0, func(dir int, name string) error {
-			a, err := statAt(dir, name, 0)
-			if err != nil {
-				return err
-			}
-			if target = a.attr(); !a.is(unix.S_IFLNK) {
-				return place{dir, name}.addACLs(target, a.is(unix.S_IFDIR))
-			}
-			target.Link, err = readlink(dir, name)
-			link = cmp.Or(link, target)
-			return cmp.Or[error](err, unix.ELOOP)
-		})
-	})
-	return target, link, err
 }
 
 // Xattrs implements ufs.Attributes. Like Stat, it follows a symbolic link if the store is read-only.

@@ -19,8 +19,8 @@
 // therefore force a request to its server (statx.go). A list, which would need one for each
 // name, uses the cached attributes.
 //
-// In a writable store, Stat and lists of one level show every symbolic link, and
-// attributes (attr.go). A file is written under a hidden name, synced, and renamed
+// All names have their attributes. A read-only store shows a link as what it leads to (follow.go). In a writable
+// one, Stat and lists of one level show every symbolic link (attr.go). A file is written under a hidden name, synced, and renamed
 // (write.go). An append, and a write to a file with several hard links, is made in place (inplace.go).
 //
 // Invariants:

@@ -116,7 +116,7 @@ func (l *listing) entry(f *os.File, dir string, n name) error {
 	if err := l.ctx.Err(); err != nil {
 		return errs.Wrap(err, "list", l.store.uri(path))
 	}
-	if n.link && l.store.writable && (!l.opts.Recursive || n.err == nil && !isDir) {
+	if n.link && l.store.writable && !l.opts.Recursive {
 		return l.link(path, isDir)
 	}
 	if n.err != nil {
@@ -125,13 +125,13 @@ func (l *listing) entry(f *os.File, dir string, n name) error {
 	if l.opts.Recursive && isDir {
 		return l.goOn(path, l.dir(path))
 	}
-	var a attributes
-	var err error
 	if n.link {
-		a, err = l.tree.stat(path, 0)
-	} else {
-		a, err = statFrom(f, base, 0)
+		if isDir && l.isAbove(path) {
+			return l.leadsBack(path)
+		}
+		return l.link(path, isDir)
 	}
+	a, err := statFrom(f, base, 0)
 	if err != nil {
 		return l.goOn(path, l.store.fail("list", path, err))
 	}
@@ -139,20 +139,18 @@ func (l *listing) entry(f *os.File, dir string, n name) error {
 	if !ok || (info.Type == ufs.Dir) != isDir {
 		return nil // replaced since its name was read
 	}
-	if n.link && isDir && l.isAbove(path, a.identity) {
-		return l.leadsBack(path)
-	}
 	if err := (place{int(f.Fd()), base}).addACLs(info.Attr, isDir); err != nil {
 		return l.goOn(path, l.store.fail("list", path, err))
 	}
 	return l.emit(info)
 }
 
-// isAbove reports whether a directory is on the way to path.
-func (l *listing) isAbove(path string, dir identity) bool {
+// isAbove reports whether a link leads to a directory that is on the way to it.
+func (l *listing) isAbove(path string) bool {
+	dir, _ := l.tree.stat(path, 0) // what fails here fails when it is described
 	for path != "" {
 		path, _ = ufs.Split(path)
-		if a, err := l.tree.stat(path, 0); err == nil && a.identity == dir {
+		if a, err := l.tree.stat(path, 0); err == nil && a.identity == dir.identity {
 			return true
 		}
 	}
@@ -167,10 +165,10 @@ func (l *listing) leadsBack(path string) error {
 // link yields a symbolic link as Stat shows it.
 func (l *listing) link(path string, isDir bool) error {
 	info, err := l.store.describe(l.tree, path, 0)
-	if err != nil {
+	if err != nil && !errors.Is(err, errNeither) {
 		return l.goOn(path, l.store.fail("list", path, err))
 	}
-	if (info.Type == ufs.Dir) != isDir {
+	if err != nil || (info.Type == ufs.Dir) != isDir {
 		return nil // replaced since its name was read
 	}
 	return l.emit(info)

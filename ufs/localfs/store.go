@@ -13,7 +13,6 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"millrace/internal/attr"
 	"millrace/internal/errs"
 	"millrace/ufs"
 	"millrace/ufs/internal/backend"
@@ -78,29 +77,12 @@ func (s *Store) Stat(ctx context.Context, name string) (ufs.Info, error) {
 		return ufs.Info{}, err
 	}
 	defer tree.close()
-	describe := s.follow
-	if s.writable {
-		describe = s.describe
-	}
-	info, err := describe(tree, name, fresh)
+	info, err := s.describe(tree, name, fresh)
 	switch {
 	case errors.Is(err, errNeither):
 		return ufs.Info{}, errs.E(errs.NotFound, op, s.uri(name), err)
 	case err != nil:
 		return ufs.Info{}, s.fail(op, name, err)
-	}
-	return info, nil
-}
-
-// follow describes what name leads to.
-func (s *Store) follow(t *tree, name string, flags int) (ufs.Info, error) {
-	a, err := t.stat(name, flags)
-	if err != nil {
-		return ufs.Info{}, err
-	}
-	info, ok := s.info(name, a)
-	if !ok {
-		return ufs.Info{}, errNeither
 	}
 	return info, nil
 }
@@ -121,17 +103,13 @@ func (s *Store) tree(op, name string) (*tree, error) {
 
 // info describes a file or directory; false for anything else.
 func (s *Store) info(name string, a attributes) (ufs.Info, bool) {
-	var kept *attr.Attr
-	if s.writable {
-		kept = a.attr()
-	}
 	switch a.mode & unix.S_IFMT {
 	case unix.S_IFDIR:
-		return ufs.Info{Path: name, Type: ufs.Dir, MTime: a.mtime, Attr: kept}, true
+		return ufs.Info{Path: name, Type: ufs.Dir, MTime: a.mtime, Attr: a.attr()}, true
 	case unix.S_IFREG:
 		now := s.now()
 		return ufs.Info{
-			Path: name, Type: ufs.File, Size: a.size, MTime: a.mtime, Tag: a.tag(), Attr: kept,
+			Path: name, Type: ufs.File, Size: a.size, MTime: a.mtime, Tag: a.tag(), Attr: a.attr(),
 			Unsettled: near(now, a.ctime) || near(now, a.mtime),
 		}, true
 	default:

@@ -30,6 +30,9 @@ type tree struct {
 	dir  string // its name
 	root int
 	host *host // nil until a symbolic link leads up, or to an absolute name
+	// detour, unless it is nil, is told of the open directories that a link at the end of a name leads through,
+	// except for those that the link itself is in.
+	detour func(dir int) error
 }
 
 func openTree(dir string) (*tree, error) {
@@ -118,6 +121,9 @@ type walk struct {
 	done  []string // the names of the directories down to it; none is a link
 	todo  []string // the names that follow
 	links int
+
+	beyond bool     // it has followed a link at the end of the name
+	home   []string // done at that link
 }
 
 // move leaves the open directory for another one.
@@ -138,6 +144,9 @@ func (w *walk) enter() error {
 		return w.follow(err)
 	}
 	w.move(fd, append(w.done, w.todo[0]), w.todo[1:])
+	if w.beyond && w.tree.detour != nil && !slices.Equal(w.done, w.home[:min(len(w.done), len(w.home))]) {
+		return w.tree.detour(fd)
+	}
 	return nil
 }
 
@@ -189,6 +198,9 @@ func (w *walk) follow(cause error) error {
 		return unix.ELOOP
 	}
 	names, rest := components(target), w.todo[1:]
+	if len(rest) == 0 && !w.beyond {
+		w.beyond, w.home = true, slices.Clone(w.done)
+	}
 	if path.IsAbs(target) {
 		if names, err = w.tree.absolute(target); err != nil {
 			return err

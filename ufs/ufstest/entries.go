@@ -192,9 +192,11 @@ func testAttributes(t *testing.T, f Fixture) {
 		}
 	}
 	want(info, 0o750, true, d.Attr.Xattrs)
-	readOnly, _ := ufs.As[ufs.Attributes](f.Writing(t, map[string]string{ufs.OptionWrite: ufs.WriteNever}).Store)
-	if got, link, err := readOnly.AttrOf(ctx, "f"); err != nil || link != nil || got.Mode != 0o750 || got.UID != info.Attr.UID {
-		t.Errorf("AttrOf = %+v, %+v, %v", got, link, err)
+	readOnly := f.Writing(t, map[string]string{ufs.OptionWrite: ufs.WriteNever})
+	for _, got := range append(list(ctx, t, readOnly, "", ufs.ListOptions{Recursive: true}), stat(t, readOnly, "f")) {
+		if got.Attr.Mode != 0o750 || got.Attr.UID != info.Attr.UID {
+			t.Errorf("read-only, it has %+v", got.Attr)
+		}
 	}
 	want(w.Write(t, NewDraft("f"), info.Tag, "two"), 0o750, false, d.Attr.Xattrs)
 	info, err := a.SetAttr(ctx, "f", attr.Change{

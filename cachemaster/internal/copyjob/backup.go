@@ -32,6 +32,9 @@ func (c *Copy) KeepsOld(f *File) bool { return c.job.BackupDir != "" && f.old !=
 // BackUp moves what the target has under the name of a file to the backup directory.
 func (c *Copy) BackUp(ctx context.Context, f *File) error {
 	err := c.discard(ctx, f.old)
+	if err == nil { // its line has moved with it
+		err = c.index(ctx, c.changeFor(&f.source.record))
+	}
 	if err == nil {
 		f.old, f.redo = nil, true
 	}
@@ -76,22 +79,24 @@ func (c *Copy) makeBackupDir(ctx context.Context, key string) error {
 		if _, made := c.backup.dirs.Get(dir); made {
 			continue
 		}
-		switch there, err := backups.stat(ctx, dir); {
+		there, err := backups.stat(ctx, dir)
+		switch {
 		case err != nil:
+		case there != nil && !there.isDir(): // nothing is moved through a link
+			err = errs.Errorf(errs.NotDir, "%s is no directory", backups.path(dir))
+		default:
+			err = c.mkdirLike(ctx, backups.path(dir), dir, there)
+		}
+		if err != nil {
 			return err
-		case there == nil:
-			if err := c.mkdirLike(ctx, backups.path(dir), dir); err != nil {
-				return err
-			}
-		case !there.isDir(): // nothing is moved through a link
-			return errs.Errorf(errs.NotDir, "%s is no directory", backups.path(dir))
 		}
 		c.backup.dirs.Add(dir, true)
 	}
 	return nil
 }
 
-func (c *Copy) mkdirLike(ctx context.Context, p, key string) error {
+// mkdirLike makes p like the target's directory with a key. If it is there, it loses the permissions which that lacks.
+func (c *Copy) mkdirLike(ctx context.Context, p, key string, there *node) error {
 	like, err := c.target.stat(ctx, key)
 	if err != nil {
 		return err
@@ -102,5 +107,13 @@ func (c *Copy) mkdirLike(ctx context.Context, p, key string) error {
 			a.UID, a.GID = like.attr.UID, like.attr.GID
 		}
 	}
-	return c.editAt(ctx, p, edit.Request{Op: edit.Mkdir, Parents: true, Attr: a})
+	if there == nil {
+		err = c.editAt(ctx, p, edit.Request{Op: edit.Mkdir, Parents: true, Attr: a})
+	} else if has := permissionsOf(there.attr); keepsAttr(c.to) && narrow(&has, a) {
+		err = c.editAt(ctx, p, edit.Request{Op: edit.SetAttr, Attr: has})
+	}
+	if err != nil || like == nil || !like.isDir() {
+		return err
+	}
+	return c.index(ctx, indexChange{path: p, kind: like.kind, attr: c.attrFor(&like.record), made: there == nil || key != ""})
 }

@@ -46,7 +46,11 @@ func (c *Copy) place(key string) namespace.Place {
 
 // attrFor returns the attributes that the target is to have itself.
 func (c *Copy) attrFor(r *record) attr.Change {
-	a := modes.Copied(c.account, r.attr, r.isDir())
+	a := r.attr
+	if a.Mode == nil {
+		a = a.Then(r.guard)
+	}
+	a = modes.Copied(c.account, a, r.isDir())
 	a = a.WithStoredACLs(attr.OrNone(a.ACL), attr.OrNone(a.DefaultACL)) // nothing is inherited
 	switch a.Xattrs = nil; {
 	case r.private:
@@ -101,6 +105,8 @@ func (c *Copy) remove(ctx context.Context, n *node) error {
 	r := edit.Request{Op: edit.Remove, Dir: n.stored.isDir(), Prune: !keepsAttr(c.to)}
 	if err := c.edit(ctx, n.key, r); !errors.Is(err, errs.NotFound) {
 		return err
+	} else if r.Dir && c.indexes() { // it went with its last file
+		return c.Namespace.Removed(ctx, c.to, c.place(n.key).Path+"/")
 	}
 	return nil
 }

@@ -21,6 +21,7 @@
 //   - Nothing is written through a symbolic link that a listing has shown.
 //   - A manifest names only files that the target had when it was written.
 //   - A record gives no permission to another version of its file that this version lacks.
+//   - In a bucket, a private name is so before it has its bytes (index.go).
 //   - Memory does not grow with the files, but for bounded tables of exceptions.
 package copyjob
 
@@ -33,15 +34,14 @@ import (
 	"millrace/cachemaster/internal/modes"
 	"millrace/cachemaster/namespace"
 	"millrace/internal/access"
-	"millrace/internal/attr"
 	"millrace/loadjob"
 )
 
 // Editor is a part of edit.Editor.
 type Editor interface {
 	Committed(paths []string)
+	Closed(dir string)
 	Xattrs(ctx context.Context, p string) (map[string][]byte, error)
-	HiddenAttr(ctx context.Context, p string) (target, link *attr.Attr, err error)
 }
 
 // Trees does what an Editor cannot; see native.Service.
@@ -112,6 +112,7 @@ type Copy struct {
 	missed     keySet // names before the cursor of an earlier leader that the target lacks
 	hasFile    bool   // the source has a regular file
 	stored     bool   // the source is in an under-store, and not in a manifest alone
+	continued  bool   // the target had a manifest of its own before
 	described  bool   // the source has attributes or times of its own
 
 	catchUp  catchUps

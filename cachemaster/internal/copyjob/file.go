@@ -99,7 +99,10 @@ func (c *Copy) Distrust(ctx context.Context, f *File, wrong bool) error {
 	if f.redo = true; !wrong {
 		return nil
 	}
-	return c.remove(ctx, f.source)
+	if err := c.remove(ctx, f.source); err != nil {
+		return err
+	}
+	return c.index(ctx, c.changeFor(&f.source.record))
 }
 
 // Refresh looks both sides of a file up again, and returns the version that is to be copied now.
@@ -125,5 +128,8 @@ func (c *Copy) Refresh(ctx context.Context, f *File) (*block.Ticket, error) {
 	}
 	source.private = f.source.private
 	f.source, f.old = merge(source, f.source.manifest), old
-	return f.source.ticket, c.authorize(ctx, f)
+	if err := c.authorize(ctx, f); err != nil {
+		return nil, err
+	}
+	return f.source.ticket, c.index(ctx, c.changeFor(&f.source.record))
 }

@@ -43,7 +43,7 @@ func (c *Copy) Finish(ctx context.Context, to Accounts) {
 	}
 	var failed sync.Map // a name fails once, however often the pass is repeated
 	to.fail(ctx, c.target.path(ManifestName), c.retry(ctx, func() error {
-		return c.finish(ctx, func(name string, err error) {
+		return c.finish(ctx, !to.Failed(), func(name string, err error) {
 			if _, again := failed.LoadOrStore(name, true); !again {
 				to.fail(ctx, name, err)
 			}
@@ -58,6 +58,8 @@ type finisher struct {
 	fail     func(name string, err error)
 	manifest *manifest.Writer // nil if the target gets none
 	dropped  dropped
+	lines    lines
+	whole    bool // nothing has failed, so the target has no earlier versions
 	changes  *errgroup.Group
 	dirs     []pair           // whose attributes are set when the pass leaves them, the innermost last
 	groups   map[string]*node // the target's first name of each file with several; nil if it lacks that
@@ -67,7 +69,7 @@ type finisher struct {
 var errSplit = errs.Errorf(errs.NoSpace, "a job keeps the hard links of %d files; further names have become separate files", maxGroups).
 	WithHint("copy the subdirectories by jobs of their own")
 
-func (c *Copy) finish(ctx context.Context, fail func(string, error)) error {
+func (c *Copy) finish(ctx context.Context, whole bool, fail func(string, error)) error {
 	old, err := c.target.findManifests(ctx)
 	if err != nil || old == nil && !c.described {
 		return err
@@ -76,7 +78,7 @@ func (c *Copy) finish(ctx context.Context, fail func(string, error)) error {
 	if err != nil {
 		return err
 	}
-	f := &finisher{Copy: c, fail: fail, changes: &errgroup.Group{}, groups: make(map[string]*node)}
+	f := &finisher{Copy: c, fail: fail, whole: whole, changes: &errgroup.Group{}, groups: make(map[string]*node)}
 	f.changes.SetLimit(changesAtOnce)
 	if c.to.Native == nil && (root == nil || root.isDir()) {
 		err = c.writeManifest(ctx, func(w *manifest.Writer) error {
@@ -107,12 +109,15 @@ func (f *finisher) run(ctx context.Context) error {
 			f.dropped.pass(r)
 			err = f.manifest.Add(r.line())
 		}
+		if err == nil && len(f.lines) >= linesAtOnce {
+			err = f.enterLines(ctx, &f.lines)
+		}
 		if err != nil {
 			return err
 		}
 	}
 	f.leave(ctx, "")
-	return nil
+	return f.enterLines(ctx, &f.lines)
 }
 
 // markListed sets wasListed in the nodes of the target.
@@ -173,6 +178,14 @@ func (f *finisher) complete(ctx context.Context, p pair, stored bool) (*record, 
 	}
 	if unknown {
 		return f.kept(p), nil
+	}
+	if !stored || dst.stored.kind != src.kind {
+		return &src.record, nil
+	}
+	change := f.changeFor(&src.record)
+	change.made, change.last = true, f.whole
+	if err := f.note(ctx, &f.lines, change); !errors.Is(err, errs.Permission) { // as with cp -p into somebody else's directory
+		return &src.record, f.failure(src, err)
 	}
 	return &src.record, nil
 }

@@ -21,6 +21,7 @@ func (p *planner) openManifest(ctx context.Context, root *node) error {
 	}
 	return ifTransient(p.retry(ctx, func() error {
 		old, err := p.target.findManifests(ctx)
+		p.continued = len(old) > 0 && old[0].dir == p.target.root
 		if err == nil && len(old) == 0 {
 			return p.writeManifest(ctx, func(w *manifest.Writer) error { return w.Add(root.line()) })
 		} else if err == nil && !keepsAttr(p.to) {
@@ -34,12 +35,26 @@ func (p *planner) openManifest(ctx context.Context, root *node) error {
 // protect comes before anything is copied into a directory. It takes from the target's the
 // permissions that the source's has lost.
 func (p *planner) protect(ctx context.Context, src, dst *node) (err error) {
+	if !src.isDir() || dst == nil {
+		return nil
+	}
+	noted := len(p.lines)
+	if err := p.note(ctx, &p.lines, p.changeFor(&src.record)); err != nil {
+		p.dirs[len(p.dirs)-1].failed = true
+		return p.failure(p.source.path(src.key), err)
+	} else if len(p.lines) > noted {
+		if err := p.release(ctx); err != nil {
+			return err
+		}
+		p.Editor.Closed(p.target.path(src.key))
+	}
 	switch {
-	case !src.isDir() || src.attr.Mode == nil || dst == nil || p.narrowed:
+	case src.attr.Mode == nil || p.narrowed:
 	case keepsAttr(p.to):
 		has := attr.Change{Mode: cmp.Or(dst.attr.Mode, new(uint32(0o755))), ACL: dst.attr.ACL}
 		if narrow(&has, p.attrFor(&src.record)) {
 			err = p.edit(ctx, src.key, edit.Request{Op: edit.SetAttr, Attr: has})
+			p.Editor.Closed(p.target.path(src.key))
 		}
 	default:
 		if has := p.recorded(src.key); narrow(&has, src.attr) {

@@ -6,6 +6,7 @@ import (
 	"millrace/cachemaster/namespace"
 	"millrace/internal/attr"
 	"millrace/internal/ufskind"
+	"millrace/ufs"
 )
 
 // merge completes a listed name by its record in a manifest, which may be nil.
@@ -29,7 +30,7 @@ func merge(n *node, m *record) *node {
 		if n.record, n.recorded = *m, m.isRegular(); !n.recorded {
 			n.ticket = nil
 		}
-		if s.hasAttr || s.kind == m.kind && !s.isObject {
+		if n.guard = s.guard; s.hasAttr || s.kind == m.kind && !s.isObject {
 			n.attr = presentAttr(m, s)
 		}
 	}
@@ -47,10 +48,11 @@ func lacksOnlySetID(s *stored, m *record) bool {
 		cmp.Or(ifOther(s.attr.Mode, masked(m.attr.Mode, ^uint32(setID))), ifOther(s.attr.UID, m.attr.UID), ifOther(s.attr.GID, m.attr.GID)) == nil
 }
 
-// standsFor reports whether a listed file is how its under-store shows a record of another type.
-// Write-back stores the target of a link as an object.
+// standsFor reports whether a listed file is how its under-store shows a record of another type. Write-back stores
+// the target of a link as an object, which is a file in a read-only directory after another tool has downloaded it.
 func standsFor(s *stored, m *record) bool {
-	return !s.hasAttr && !s.isDir() && !m.isDir() && (!s.isObject || s.size == int64(len(m.link)))
+	downloaded := s.isRegular() && !ufs.Writable(m.from.mount.Options) && namespace.IsFileSystem(m.from.mount) && !m.from.kept().Links
+	return !s.isDir() && !m.isDir() && (s.followed || (s.isObject || downloaded) && s.size == int64(len(m.link)))
 }
 
 // masked returns the bits of a mode that are in mask; nil if the mode is unknown.

@@ -31,6 +31,9 @@ type record struct {
 	origin   attr.Origin // of a link
 	withheld bool        // a link that only the manifest has, although its under-store has links
 
+	// guard is what a bucket's index has beside it. It counts where attr has no mode, and goes into no manifest.
+	guard attr.Change
+
 	from *manifestFile // that has this record; nil if none
 	// private says that it is in a copy whose manifest lacks its mode. It is made for its owner alone.
 	private bool
@@ -77,8 +80,15 @@ type nodes = iter.Seq2[*node, error]
 
 // nodeOf describes what was listed at a path below the root.
 func nodeOf(ns *namespace.Namespace, f *namespace.File, below string) *node {
-	info := &f.Info
-	s := &stored{key: below, kind: syscall.S_IFREG, modified: info.MTime, hasAttr: info.Attr != nil}
+	info, s := f.Info, &stored{key: below, kind: syscall.S_IFREG, modified: f.Info.MTime}
+	if info.Attr.IsIndexed() {
+		s.indexed = cmp.Or(ns.Index(f.Mount).Get(strings.TrimPrefix(info.Key(), "/")), &manifest.Line{})
+	}
+	if s.indexed != nil && s.indexed.Copied { // the manifest says more
+		s.guard, s.indexed, info.Attr = guardOf(s.indexed), nil, nil
+	}
+	s.followed = info.Attr != nil && info.Attr.Via != ""
+	s.hasAttr = info.Attr != nil && !s.followed
 	s.isObject = !s.hasAttr && !namespace.IsFileSystem(f.Mount)
 	if info.Type == ufs.Dir {
 		s.kind = syscall.S_IFDIR
@@ -86,11 +96,8 @@ func nodeOf(ns *namespace.Namespace, f *namespace.File, below string) *node {
 	if !info.MTime.IsZero() && (!s.isObject || !s.isDir()) {
 		s.attr.MTime = new(info.MTime)
 	}
-	if s.hasAttr {
+	if info.Attr != nil {
 		s.addAttr(info.Attr, string(f.Mount.Path))
-	}
-	if info.Attr.IsIndexed() {
-		s.indexed = cmp.Or(ns.Index(f.Mount).Get(info.Key()), &manifest.Line{})
 	}
 	n := &node{stored: s, misplaced: info.Type == ufs.Dir && !s.isDir()}
 	switch {

@@ -32,8 +32,11 @@ var errMissing = errs.Errorf(errs.Corrupt, "the copy's manifest names this file,
 func (c *Copy) List(ctx context.Context, _, _, after string) iter.Seq2[loadjob.FileEntry, error] {
 	return func(yield func(loadjob.FileEntry, error) bool) {
 		p := planner{Copy: c, after: after, groups: make(map[string]bool), shared: make(map[uint64]bool)}
-		p.yield = func(e loadjob.FileEntry) { p.over = p.over || !yield(e, nil) }
+		p.give = func(e loadjob.FileEntry) bool { return yield(e, nil) }
 		err := p.run(ctx)
+		if err == nil {
+			err = p.release(ctx)
+		}
 		if c.planned = err == nil && !p.over; err != nil && !p.over {
 			yield(loadjob.FileEntry{}, err)
 		}
@@ -44,9 +47,11 @@ func (c *Copy) List(ctx context.Context, _, _, after string) iter.Seq2[loadjob.F
 type planner struct {
 	*Copy
 
-	yield func(loadjob.FileEntry)
-	over  bool   // the caller wants no more
-	after string // the cursor of an earlier leader; empty once the pass is behind it
+	give  func(loadjob.FileEntry) bool
+	lines lines
+	held  []loadjob.FileEntry // until the lines are entered
+	over  bool                // the caller wants no more
+	after string              // the cursor of an earlier leader; empty once the pass is behind it
 
 	dirs   []*dir // that the pass is in, the innermost last
 	extras passed // of the target
@@ -68,6 +73,26 @@ type dir struct {
 	failed   bool  // nothing is copied below it
 }
 
+func (p *planner) yield(e loadjob.FileEntry) {
+	if len(p.lines) > 0 {
+		p.held = append(p.held, e)
+	} else {
+		p.over = p.over || !p.give(e)
+	}
+}
+
+// release enters the lines, and yields what has waited for that.
+func (p *planner) release(ctx context.Context) error {
+	if err := p.enterLines(ctx, &p.lines); err != nil {
+		return err
+	}
+	for _, e := range p.held {
+		p.yield(e)
+	}
+	p.held = p.held[:0]
+	return nil
+}
+
 func (p *planner) run(ctx context.Context) error {
 	defer p.old.close()
 	found := false
@@ -75,6 +100,9 @@ func (p *planner) run(ctx context.Context) error {
 		if err == nil {
 			found = found || both.a != nil
 			err = p.visit(ctx, both)
+		}
+		if err == nil && max(len(p.lines), len(p.held)) >= linesAtOnce {
+			err = p.release(ctx)
 		}
 		if err != nil || p.over {
 			return err
@@ -310,6 +338,10 @@ func (p *planner) enter(ctx context.Context) (bool, error) {
 			}
 			if err == nil && keepsAttr(p.to) {
 				err = p.mkdir(ctx, &d.record)
+			} else if err == nil {
+				change := p.changeFor(&d.record)
+				change.made = true
+				err = p.note(ctx, &p.lines, change)
 			}
 			d.exists, d.failed = err == nil, err != nil
 		}
@@ -362,6 +394,9 @@ func (p *planner) makeOrWithhold(ctx context.Context, r *record) error {
 
 func (p *planner) yieldFile(ctx context.Context, f *File) error {
 	err := p.authorize(ctx, f)
+	if err == nil {
+		err = p.note(ctx, &p.lines, p.changeFor(&f.source.record))
+	}
 	if err == nil {
 		e := p.entryOf(f.source)
 		e.Data = f

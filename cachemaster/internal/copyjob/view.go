@@ -3,7 +3,6 @@ package copyjob
 import (
 	"cmp"
 	"context"
-	"slices"
 	"syscall"
 
 	"millrace/cachemaster/fsm"
@@ -73,7 +72,7 @@ func (v *viewer) listed(ctx context.Context, n *node) {
 		at, _ := v.Namespace.PlaceOf(v.path(n.key))
 		v.manifests.push(ctx, &manifestFile{stored: n.nested.stored, ticket: n.nested.ticket, dir: v.path(n.key), mount: at.Mount}, n.key)
 	}
-	if r := v.manifests.take(n.key); r != nil && !v.replaces(ctx, n.stored, r) {
+	if r := v.manifests.take(n.key); r != nil {
 		n = merge(n, r)
 	}
 	// The mode of an object is in its metadata, which the worker reads.
@@ -100,29 +99,6 @@ func (v *viewer) unlisted(ctx context.Context, n *node) {
 // followsLinks reports whether a listing shows a symbolic link as what it leads to.
 func followsLinks(m fsm.Mount) bool { return ufskind.Of(m.URI).Local && !ufs.Writable(m.Options) }
 
-// replaces reports whether a read-only file system has a real file in place of a recorded link or special
-// file. After a download, a link is a file with its target.
-func (v *viewer) replaces(ctx context.Context, s *stored, r *record) bool {
-	return s.kind != r.kind && !s.hasAttr && !s.isObject && (r.from.kept().Links || s.size != int64(len(r.link))) && !v.isFollowed(ctx, s.key)
-}
-
-// isFollowed reports whether a name is a link that listings show as what it leads to.
-func (v *viewer) isFollowed(ctx context.Context, key string) bool {
-	at, _ := v.Namespace.PlaceOf(v.path(key))
-	if !followsLinks(at.Mount) {
-		return false
-	}
-	store, release, err := v.Stores.Use(ctx, at.Mount)
-	if err != nil {
-		v.err = cmp.Or(v.err, err)
-		return false
-	}
-	defer release()
-	dir, name := ufs.Split(at.Path)
-	parent := ufs.Locations(store, dir)
-	return len(parent) > 0 && !slices.Contains(ufs.Locations(store, at.Path), parent[0]+"/"+name)
-}
-
 // recordedBefore yields what only the manifests have before a listed name; for nil, all the rest.
 func (v *viewer) recordedBefore(ctx context.Context, next *node) {
 	for key, ok := v.manifests.first(); ok && v.continues() && (next == nil || key < next.key); key, ok = v.manifests.first() {
@@ -134,7 +110,7 @@ func (v *viewer) recordedBefore(ctx context.Context, next *node) {
 		if !r.isDir() && mayBeDir(key, keyOf(next)) && v.err == nil {
 			dir, v.err = v.stat(ctx, key)
 		}
-		if dir == nil && !wasRemoved(r) || dir != nil && v.isFollowed(ctx, key) {
+		if dir == nil && !wasRemoved(r) || dir != nil && dir.stored.followed {
 			v.give(&node{record: *r, manifest: r})
 		}
 	}

@@ -62,32 +62,16 @@ func (s side) stat(ctx context.Context, key string) (n *node, err error) {
 	return n, err
 }
 
-// describe is nodeOf for the job's account.
+// describe is nodeOf for the job's account. A link of a read-only directory stays one only if the copy has its target.
 func (s side) describe(ctx context.Context, c *modes.Checker, f *namespace.File, below string) (*node, error) {
-	n := nodeOf(s.Namespace, f, below)
 	v, err := c.File(ctx, f)
-	if err == nil && !n.stored.hasAttr && !n.stored.isObject {
-		n, err = s.withHiddenAttr(ctx, n, *f, below)
+	if a := f.Info.Attr; a != nil && a.Via != "" && s.linksIn != nil && attr.StaysWithin(strings.TrimPrefix(below, *s.linksIn), a.Via) {
+		f, v = new(*f), modes.Verdict{}
+		f.Info.Attr = &attr.Attr{Link: a.Via, UID: a.UID, GID: a.GID}
 	}
+	n := nodeOf(s.Namespace, f, below)
 	n.stored.closed = v.Denied != nil
 	return n, err
-}
-
-// withHiddenAttr completes a name in a read-only file system. A link stays one only if the copy has its target.
-func (s side) withHiddenAttr(ctx context.Context, n *node, f namespace.File, below string) (*node, error) {
-	target, link, err := s.Editor.HiddenAttr(ctx, f.Path)
-	switch {
-	case errors.Is(err, errs.NotFound), errors.Is(err, errs.Unsupported): // it is gone, or has become writable
-		return n, nil
-	case err != nil:
-		return n, err
-	case link != nil && s.linksIn != nil && attr.StaysWithin(strings.TrimPrefix(below, *s.linksIn), link.Link):
-		f.Info.Attr = link
-		return nodeOf(s.Namespace, &f, below), nil
-	}
-	n.stored.addAttr(target, "")
-	n.record, n.stored.followed = n.stored.record, link != nil
-	return n, nil
 }
 
 // walk yields what the under-stores have now at and below the root, without its manifest. A
@@ -202,6 +186,7 @@ func (w walker) objects(ctx context.Context, dir string, first page) bool {
 	var err error
 	for p, last := first, dir; err == nil; p, err = w.page(ctx, dir, p.next, true) {
 		for _, n := range withDirs(p.nodes, &last) {
+			w.guardDir(n)
 			if err := w.findNested(ctx, n, p); err != nil {
 				return w.failed(dir, err)
 			} else if !w.yield(n, nil) {
@@ -213,6 +198,18 @@ func (w walker) objects(ctx context.Context, dir string, first page) bool {
 		}
 	}
 	return w.failed(dir, err)
+}
+
+// guardDir gives a directory that only keys imply the permissions in the index.
+func (w walker) guardDir(n *node) {
+	if !n.isDir() {
+		return
+	}
+	at, _ := w.Namespace.PlaceOf(w.path(n.key))
+	if x := w.Namespace.Index(at.Mount); x != nil {
+		n.guard = guardOf(x.Get(at.Path + "/"))
+		n.stored.guard = n.guard
+	}
 }
 
 // withDirs returns the objects behind the key last with the directories above them, and advances last.

@@ -65,6 +65,7 @@ type Line struct {
 	// These are of an index.
 	Tag       string `json:"etag,omitempty"`       // of the object that it holds for
 	ChangedNs int64  `json:"changed_ns,omitempty"` // of two lines for a path, the later one wins
+	Copied    bool   `json:"copied,omitempty"`     // a copy job has entered it: it has permissions alone, and holds for every version
 }
 
 var typeNames = map[uint32]string{ //nolint:gochecknoglobals // a constant table

@@ -90,6 +90,17 @@ func (c *Checker) Write(ctx context.Context, p string) error {
 	return c.at(ctx, p, true, (*Checker).write)
 }
 
+// SetAttr refuses a change of attributes. made says that a name without a mode counts as made by the account.
+func (c *Checker) SetAttr(ctx context.Context, p string, a attr.Change, made bool) error {
+	return c.at(ctx, p, false, func(c *Checker, at place) error {
+		if at.attr == nil && made {
+			return c.write(at)
+		}
+		_, err := c.setAttr(ctx, at, a)
+		return err
+	})
+}
+
 // Commit is Write for a file that is about to be stored with some attributes. It makes the directories
 // above it, and returns the attributes that it gets.
 func (c *Checker) Commit(ctx context.Context, p string, a attr.Change) (attr.Change, error) {

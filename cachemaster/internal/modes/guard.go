@@ -103,7 +103,7 @@ func Resume(ctx context.Context, record string) context.Context {
 }
 
 func keepsModes(m *fsm.Mount) bool {
-	return m.Tree() != nil || m.Indexed || ufs.ShowsModes(m.Options, namespace.IsFileSystem(*m))
+	return m.Tree() != nil || m.Indexed || ufs.ShowsModes(m.URI, m.Options)
 }
 
 // Covers reports whether modes may restrict the files of a mount: its own, or those of the
@@ -146,7 +146,7 @@ func (c *Checker) seen(m fsm.Mount, a *attr.Attr) *attr.Attr {
 
 func (g *Guard) writesAs(m fsm.Mount, uid uint32) bool {
 	kind, name := ufskind.Of(m.URI), m.Options["user"]
-	if !kind.FileSystem || kind.Local && uid == 0 {
+	if !kind.FileSystem || !ufs.Writable(m.Options) || kind.Local && uid == 0 {
 		return false
 	}
 	id, known := g.uids.Load(name)

@@ -52,10 +52,13 @@ func (d *Deps) describe(f *namespace.File, withTicket bool, key []byte) (*api.En
 		return nil, err
 	}
 	e.MtimeMs, e.MtimeRest = wire.MTime(mtime)
-	if writable := ufs.Writable(f.Mount.Options); writable || f.Mount.Tree() != nil || f.Info.Attr.IsIndexed() {
+	if writable := ufs.Writable(f.Mount.Options); writable || f.Mount.Tree() != nil || f.Info.Attr != nil {
 		e.WriteBack, e.ReadOnlyStore = f.Mount.Back != nil, !writable
 		e.Attr, e.StrictAttr = wire.FromAttr(f.Info.Attr), namespace.StrictAttr(f.Mount)
 		e.Writable = writable && !e.GetAttr().GetInode().GetReadOnly()
+		if !writable && f.Mount.Tree() == nil && f.Info.Attr.IsKept() {
+			e.Attr.ReadOnly = true
+		}
 		if a := f.Info.Attr; a != nil && a.Link != "" && (d.Security.On() || a.Trust == attr.Inert) {
 			e.Attr.Origin = []byte(a.Trust.Origin(string(f.Mount.Path)))
 		}

@@ -140,10 +140,6 @@ func (s *writeService) Xattrs(ctx context.Context, r *api.XattrsRequest) (*api.X
 	if err := s.Raft.Confirm(ctx); err != nil {
 		return nil, err
 	}
-	if r.GetHiddenAttr() {
-		target, link, err := s.Editor.HiddenAttr(ctx, string(r.GetPath()))
-		return &api.XattrsReply{Target: wire.FromAttr(target), Link: wire.FromAttr(link)}, err
-	}
 	all, err := s.Editor.Xattrs(ctx, string(r.GetPath()))
 	reply := &api.XattrsReply{}
 	for name, value := range all {

@@ -20,15 +20,10 @@ import (
 func newSourceModes(ctx context.Context, a *attempt, store ufs.Store) func(ufs.Info) (*attr.Attr, error) {
 	m := a.source.Mount
 	maker, others := a.s.Modes.For(ctx), a.s.Modes.For(access.WithAccount(ctx, access.Nobody()))
-	hasModes := namespace.IsFileSystem(m) && ufs.Writable(m.Options)
-	keeper, _ := ufs.As[ufs.Attributes](store)
 	return func(info ufs.Info) (*attr.Attr, error) {
 		p := a.pathOf(info.Path)
-		if !hasModes {
-			if err := maker.Copy(ctx, p); err != nil {
-				return nil, err
-			}
-			return hiddenAttr(ctx, keeper, info)
+		if !namespace.IsFileSystem(m) {
+			return info.Attr, maker.Copy(ctx, p)
 		}
 		v, err := maker.File(ctx, &namespace.File{Path: p, Mount: m, Info: info})
 		if err = cmp.Or(err, v.Denied, maker.Read(ctx, p)); err == nil && info.Attr == nil {
@@ -43,16 +38,4 @@ func newSourceModes(ctx context.Context, a *attempt, store ufs.Store) func(ufs.I
 		}
 		return &attr.Attr{Mode: 0o700}, nil
 	}
-}
-
-// hiddenAttr returns the attributes that a read-only file system does not list. keeper is nil for a bucket.
-func hiddenAttr(ctx context.Context, keeper ufs.Attributes, info ufs.Info) (*attr.Attr, error) {
-	if keeper == nil || info.Attr != nil {
-		return info.Attr, nil
-	}
-	target, _, err := keeper.AttrOf(ctx, info.Path)
-	if errors.Is(err, errs.NotFound) {
-		return nil, nil //nolint:nilnil // it was removed meanwhile
-	}
-	return target, err
 }

@@ -1,13 +1,15 @@
 package fileattr
 
 import (
+	"syscall"
+
 	gofuse "github.com/hanwen/go-fuse/v2/fuse"
 
 	"millrace/client"
 	"millrace/internal/attr"
 )
 
-// Traits are what a writable under-store says of a name.
+// Traits are what an under-store says of a name.
 type Traits struct {
 	Attr     *client.Attr // nil if it keeps none; never changed in place
 	Writable bool
@@ -37,6 +39,9 @@ type Look struct {
 	UIDSet, GIDSet, FileModeSet, DirModeSet bool
 	Writes                                  bool // the mount is not read-only
 	ACLs                                    bool // the kernel enforces them
+	// Sole says that the mount serves one user, who is not root. What a read-only file system has is then shown as
+	// that user's, since the cluster decides what they may read.
+	Sole bool
 	// PrivateTo, unless it is 0, is the only user beside root who may enter the mount.
 	PrivateTo uint32
 }
@@ -72,6 +77,15 @@ func (l *Look) Permissions(dir bool, t Traits) attr.Permissions {
 	if l.ACLs && t.Attr != nil {
 		p.ACL, p.DefaultACL = t.Attr.ACL, t.Attr.DefaultACL
 	}
+	if t.Attr == nil || !t.Attr.ReadOnly {
+		return p
+	}
+	if hidden := 0o555 &^ l.DirMode; hidden != 0 && !l.DirModeSet && !l.FileModeSet { // the umask closes it further
+		p = attr.Permissions{Mode: p.Mode &^ hidden}
+	}
+	if l.Sole && !dir {
+		p.Mode &^= syscall.S_ISUID | syscall.S_ISGID
+	}
 	return p
 }
 
@@ -84,6 +98,9 @@ func (l *Look) IsPlain(mode uint32, owner gofuse.Owner) bool {
 // Owner returns who a name belongs to. a may be nil.
 func (l *Look) Owner(a *client.Attr) gofuse.Owner {
 	o := gofuse.Owner{Uid: l.UID, Gid: l.GID}
+	if a != nil && a.ReadOnly && l.Sole {
+		return o
+	}
 	if a.Has(attr.UnsetUID) && !l.UIDSet {
 		o.Uid = a.UID
 	}

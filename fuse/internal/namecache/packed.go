@@ -131,7 +131,7 @@ func (x *packed) texts() int {
 		n += ticketOverhead + len(t.Path) + len(t.Tag) + len(t.Identity) + len(t.Signature)
 	}
 	if x.attr != nil {
-		n += attrOverhead + len(x.attr.Link) + len(x.attr.Origin) + len(x.attr.ACL) + len(x.attr.DefaultACL)
+		n += attrOverhead + len(x.attr.Link) + len(x.attr.Via) + len(x.attr.Origin) + len(x.attr.ACL) + len(x.attr.DefaultACL)
 		if x.attr.Inode != nil {
 			n += attrOverhead + len(x.attr.Inode.ETag)
 		}

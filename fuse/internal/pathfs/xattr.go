@@ -169,7 +169,7 @@ func (f *FS) hasVersion(n *node) bool {
 func (f *FS) keptXattrs(ctx context.Context, n *node) (map[string][]byte, error) {
 	v, _ := f.table.state(n)
 	c, ok := f.Client.(Client)
-	if !ok || v.Attr == nil || v.Attr.Indexed && v.draft != nil || n.link {
+	if !ok || v.Attr == nil || v.Attr.ReadOnly || v.Attr.Indexed && v.draft != nil || n.link {
 		return nil, nil
 	}
 	var pending map[string][]byte
