@@ -137,3 +137,21 @@ func FuzzACL(f *testing.F) {
 		}
 	})
 }
+
+func TestBehindGrantsNoMoreThanBoth(t *testing.T) {
+	r := rand.New(rand.NewPCG(1, 2))
+	random := func() *attr.Attr {
+		a := &attr.Attr{UID: r.Uint32N(3), GID: r.Uint32N(3)}
+		a.Apply(attr.Change{}.WithACL(randomACL(t, r)))
+		return a
+	}
+	for range 2000 {
+		file, dir, uid, groups := random(), random(), r.Uint32N(4), []uint32{r.Uint32N(4), r.Uint32N(4)}
+		who, shown := access.NewAccount(uid, func() []uint32 { return groups }), *file
+		shown.Behind(dir)
+		// The owner of the directory can change its mode.
+		if who.Permits(&shown, access.MayRead) && !(who.Permits(file, access.MayRead) && (who.Owns(dir) || who.Permits(dir, access.MaySearch))) {
+			t.Fatalf("%d in %v reads %+v in %+v", uid, groups, file, dir)
+		}
+	}
+}

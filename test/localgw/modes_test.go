@@ -112,6 +112,8 @@ func TestModesByEveryWayIn(t *testing.T) {
 	}
 	t.Run("ACLs", s.testACLs)
 	t.Run("jobs", s.testJobs)
+	t.Run("readers of copies", func(t *testing.T) { s.testReadersOfCopies(t, point) })
+	t.Run("later runs of a copy", s.testLaterRuns)
 	t.Run("drafts", s.testDrafts)
 	t.Run("ETags", s.testETags)
 	t.Run("inodes", s.testInodes)

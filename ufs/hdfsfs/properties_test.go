@@ -87,6 +87,48 @@ func TestReplacementKeepsACL(t *testing.T) {
 	}
 }
 
+func TestACLsAreShown(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t)
+	w, _ := c.writing(t, nil)
+	readOnly, _ := c.writing(t, map[string]string{ufs.OptionWrite: ufs.WriteNever})
+	const shared = "user::rw-,user:65534:r--,group::---,group:0:rw-,mask::rw-,other::---"
+	files := map[string][2]string{ // what HDFS has, and what is shown
+		"shared":   {"user::rw-,user:nobody:r--,group::---,group:root:rw-,other::---", "600 " + shared},
+		"stranger": {"user::rw-,user:no-such-user:---,group::r--,other::r--", "640 user::rw-,group::r--,mask::r--,other::---"},
+		"no-mask":  {"user::rw-,user:nobody:r--,group::r--,mask::---,other::r--", "600 user::rw-,group::r--,mask::---,other::---"},
+		"plain":    {"user::rw-,group::r--,other::---", "640 "},
+	}
+	for name, acl := range files {
+		w.Create(t, name, "old")
+		c.setACL(t, name, acl[0])
+	}
+	for _, opts := range []ufs.ListOptions{{}, {Recursive: true}} {
+		n := 0
+		for listed, err := range readOnly.Store.List(t.Context(), "", opts) {
+			ufstest.Must(t, err)
+			stated, err := readOnly.Store.Stat(t.Context(), listed.Path)
+			ufstest.Must(t, err)
+			for _, a := range []*attr.Attr{listed.Attr, stated.Attr} {
+				if got := fmt.Sprintf("%o %s", a.Mode, a.ACL); got != files[listed.Path][1] {
+					t.Errorf("%s shows %q, want %q", listed.Path, got, files[listed.Path][1])
+				}
+			}
+			n++
+		}
+		if n != len(files) {
+			t.Errorf("%+v lists %d files", opts, n)
+		}
+	}
+
+	info, err := w.Store.Stat(t.Context(), "shared")
+	ufstest.Must(t, errors.Join(err, replace(t, w, "shared", info.Attr.Known()))) // as write-back does
+	c.wantACL(t, "shared", "660 user:nobody:r-- group::--- group:root:rw-")
+	other, err := attr.ParseACL("user::rw-,user:1:rw-,group::---,mask::rw-,other::---")
+	ufstest.Must(t, errors.Join(err, replace(t, w, "shared", attr.Change{}.WithACL(other))))
+	c.wantACL(t, "shared", "600 user:nobody:r-- group::--- group:root:rw-")
+}
+
 func TestDefaultACLLimitsWhatIsNew(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t)

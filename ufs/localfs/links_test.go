@@ -17,6 +17,7 @@ import (
 	"millrace/internal/nspath"
 	"millrace/internal/testenv"
 	"millrace/ufs"
+	"millrace/ufs/ufstest"
 )
 
 // link makes a symbolic link and the directories above it.
@@ -300,5 +301,45 @@ short line
 	}
 	if got := aliases(nil, "/x"); len(got) != 1 {
 		t.Errorf("without mounts: %v", got)
+	}
+}
+
+// A link gives nobody what the directories on the way to its target would not.
+func TestModesBehindLinks(t *testing.T) {
+	dir := t.TempDir()
+	for _, name := range []string{"open/f", "closed/f", "closed/d/f", "group/f"} {
+		put(t, dir, name, nil)
+		ufstest.Must(t, errors.Join(os.Chmod(filepath.Join(dir, name), 0o644), os.Chmod(filepath.Dir(filepath.Join(dir, name)), 0o755)))
+	}
+	ufstest.Must(t, errors.Join(os.Chmod(dir+"/closed", 0o700), os.Chmod(dir+"/group", 0o750)))
+	links := []struct {
+		name, target string
+		mode         uint32
+	}{
+		{"to-open", "open/f", 0o644},
+		{"to-group", "group/f", 0o640},
+		{"open/up", "../closed/d/f", 0o600},
+		{"absolute", dir + "/closed/f", 0o600},
+		{"to-d", "closed/d", 0o700},
+		{"through", "to-d/f", 0o600},
+		{"chain", "open/up", 0o600},
+		{"closed/d/inside", "../f", 0o644}, // whoever reaches it has passed the directory
+	}
+	s := openDir(t, dir)
+	for _, l := range links {
+		link(t, l.target, filepath.Join(dir, l.name))
+		info, err := s.Stat(t.Context(), l.name)
+		ufstest.Must(t, err)
+		seen := []ufs.Info{info}
+		parent, name := ufs.Split(l.name)
+		for listed, err := range s.List(t.Context(), parent, ufs.ListOptions{Prefix: name}) {
+			ufstest.Must(t, err)
+			seen = append(seen, listed)
+		}
+		for _, i := range seen {
+			if a := i.Attr; len(seen) != 2 || a.Mode != l.mode || a.Via != l.target || a.Link != "" {
+				t.Errorf("%s, one of %d answers, has %+v; want mode %o", l.name, len(seen), a, l.mode)
+			}
+		}
 	}
 }
