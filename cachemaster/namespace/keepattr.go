@@ -3,6 +3,8 @@ package namespace
 import (
 	"cmp"
 	"context"
+	"path"
+	"slices"
 	"strings"
 	"syscall"
 
@@ -10,6 +12,8 @@ import (
 	"millrace/cachemaster/internal/attrindex"
 	"millrace/cachemaster/internal/manifest"
 	"millrace/internal/attr"
+	"millrace/internal/nspath"
+	"millrace/internal/ufskind"
 	"millrace/ufs"
 )
 
@@ -125,8 +129,37 @@ func (n *Namespace) KeepLines(ctx context.Context, m fsm.Mount, lines []*manifes
 	if err := l.loadOwn(ctx, changed[0]); err != nil {
 		return err
 	}
+	others := n.alsoShowing(m, changed)
 	defer n.linesChanged(m, changed)
-	return n.enter(ctx, m, l.x, lines...)
+	l.x.news.CompareAndSwap(0, 1) // the job's copy of the mount does not tell that it has an index
+	if err := n.enter(ctx, m, l.x, lines...); err != nil || len(others) == 0 {
+		return err
+	}
+	err := l.x.Save(ctx)
+	for _, x := range others { // which may remember that there is no index
+		x.searched.Purge()
+		x.seen.Store(nil)
+	}
+	if attrindex.IsLasting(err) { // the log warns of it
+		return nil
+	}
+	return err
+}
+
+// alsoShowing returns the indexes of the other mounts that have some of the paths of m.
+func (n *Namespace) alsoShowing(m fsm.Mount, paths []string) (all []*mountIndex) {
+	bucket, prefix := ufskind.Split(m.URI)
+	for _, other := range n.state().Mounts {
+		there, root := ufskind.Split(other.URI)
+		overlaps := func(p string) bool {
+			p = path.Join("/", prefix, p)
+			return nspath.Within(p, path.Join("/", root)) || nspath.Within(path.Join("/", root), p)
+		}
+		if x := n.possibleIndex(other); x != nil && other.ID != m.ID && there == bucket && slices.ContainsFunc(paths, overlaps) {
+			all = append(all, x)
+		}
+	}
+	return all
 }
 
 // Moved has the line of a name follow a rename or a removal. shown is what the name was shown as if it had a line, and

@@ -18,7 +18,7 @@ import (
 const (
 	metaEntryCost   = 256
 	metaListingCost = 112 // for each child of a listing
-	metaAttrCost    = 144
+	metaAttrCost    = 176
 )
 
 func attrCost(i *ufs.Info) int {

@@ -29,7 +29,8 @@ type Attr struct {
 	// Followed says that the entry of this link describes what it leads to. Otherwise it has no bytes.
 	Followed bool
 	// Via is the target of a symbolic link in a read-only directory, which shows as what it leads to. Link is empty then.
-	Via string
+	Via            string
+	ViaUID, ViaGID uint32 // of that link; only masters know them
 	// Origin tells clients what a copy of the link has to inherit, if anything.
 	Origin Origin
 	// Inode is nil outside of native under-stores.

@@ -24,7 +24,8 @@ func (a *Attr) Apply(c Change) {
 	a.Mode, a.ACL, a.DefaultACL = p.Mode, p.ACL, p.DefaultACL
 }
 
-// Behind takes from a the permissions of all who might not be able to search a directory on the way to it.
+// Behind takes from a the permissions of all who might not be able to search a directory on the way to it. Its owner
+// counts as a member of its group. If they are shut out, the directory's owner takes their place.
 func (a *Attr) Behind(dir *Attr) {
 	searches := func(shift uint) bool { return dir.Mode>>shift&1 != 0 }
 	owner, group, other := searches(6), searches(3), searches(0)
@@ -32,7 +33,10 @@ func (a *Attr) Behind(dir *Attr) {
 		return
 	}
 	a.ACL = ""
-	if a.UID != dir.UID && (!group || !other) || a.UID == dir.UID && !owner {
+	if a.UID != dir.UID && (!group || a.GID != dir.GID && !other) {
+		a.UID, a.Mode = dir.UID, a.Mode&(0o1077|a.Mode<<3&(a.Mode<<6)&0o700)
+	}
+	if a.UID == dir.UID && !owner {
 		a.Mode &^= 0o700
 	}
 	if !group || a.GID != dir.GID && !other {

@@ -62,12 +62,12 @@ func restoreSameBytesAgain(t *testing.T, b between) {
 
 func restoreAfterCutRun(t *testing.T, b between) {
 	job := copyOf("/scratch/cut", b.dst)
-	b.put(t, job.Source+"/private/notes", job.Source+"/key")
+	b.put(t, job.Source+"/private/d/notes", job.Source+"/key")
 	b.chmod(t, job.Source+"/private", 0o710)
 	b.chmod(t, job.Source+"/key", 0o640)
 	b.cutOff(t, job, 2)
 	b.copy(t, copyOf(b.dst, "/scratch/cut-first"))
-	b.wantModes(t, "/scratch/cut-first", map[string]string{"key": "640", "private": "700", "private/notes": "644"})
+	b.wantModes(t, "/scratch/cut-first", map[string]string{"key": "640", "private": "710", "private/d": "700", "private/d/notes": "644"})
 
 	// The manifest is of an earlier version with the same size.
 	b.copy(t, job)
@@ -173,7 +173,10 @@ func copyOfReadOnlyDir(t *testing.T, b between) {
 	if e, err := b.cl.Stat(bounded(t), "/scratch/unshown/tool", client.StatOptions{}); err != nil || e.Attr.UID != 7 || e.Attr.GID != 8 {
 		t.Errorf("the copy is %+v: %v", e, err)
 	}
-	if e, err := b.cl.Stat(bounded(t), src+"/file", client.StatOptions{}); err != nil || e.Attr != nil {
+	if e, err := b.cl.Stat(bounded(t), "/scratch/unshown/file", client.StatOptions{}); err != nil || e.Attr.UID != 0 {
+		t.Errorf("the copy of root's link is %+v: %v", e, err)
+	}
+	if e, err := b.cl.Stat(bounded(t), src+"/file", client.StatOptions{}); err != nil || e.IsLink() || e.Attr.Mode != 0o750 {
 		t.Errorf("the source shows %+v: %v", e, err)
 	}
 }

@@ -17,8 +17,10 @@ func (s *modeSite) testReadersOfCopies(t *testing.T, point string) {
 	s.plant(t, "/dir/original")
 	s.run(t, "ufs", "add", "/read-only", "file://"+s.source+"/original")
 	s.bind(t, "/backup", "backup", "--ufs-opt", "write=through")
-	s.run(t, "copy", "/read-only", "/backup/first/t")
+	s.bucket.Put(t, "backup/first/other", nil)
 	s.bind(t, "/found", "backup/first")
+	s.run(t, "ls", "/found") // which finds no index
+	s.run(t, "copy", "/read-only", "/backup/first/t")
 	s.run(t, "copy", "/found", "/backup/second")
 	s.run(t, "copy", "/backup/second/t", "/native/restored")
 	for _, open := range []func(*testing.T, int) wayIn{
@@ -73,7 +75,23 @@ func (s *modeSite) testLaterRuns(t *testing.T) {
 	must.OK(t, put(ctx, s.sdk, to+"/home/new", client.AttrChange{}))
 	verdict(t, "the name of a directory that was removed", true, bobs["read"](to+"/home/new", ""))
 
+	s.run(t, "copy", from+"/drop/f", "/runs/one")
+	must.OK(t, errors.Join(chmod("/drop/f", 0o600), put(ctx, s.sdk, from+"/drop/f", client.AttrChange{UID: new(uint32(eve))})))
+	s.run(t, "copy", from+"/drop/f", "/runs/one", "--backup-dir", "/runs/earlier")
+	verdict(t, "the public version", true, bobs["read"]("/runs/earlier/one", ""))
+	verdict(t, "the private version", false, bobs["read"]("/runs/one", ""))
+
+	must.OK(t, failure(s.sdk.SetAttr(ctx, to+"/drop", "", client.AttrChange{Mode: new(uint32(0o700))})))
+	s.run(t, "copy", to, "/native/runs-restored")
+	verdict(t, "a directory that was closed in the copy", false, bobs["read"]("/native/runs-restored/drop/f", ""))
+
+	must.OK(t, put(ctx, s.sdk, from+"/public/f", client.AttrChange{}))
+	s.run(t, "copy", from+"/public", "/runs/public")
+	verdict(t, "the manifest of a public copy", true, bobs["read"]("/runs/public/.millrace-manifest.jsonl.gz", ""))
+
 	must.OK(t, put(ctx, s.sdk, "/runs/shared/f", client.AttrChange{}))
-	verdict(t, "closing a shared directory", false, anns.command(ctx, "copy "+from+"/pub /runs/shared"))
+	for range 2 {
+		verdict(t, "closing a shared directory", false, anns.command(ctx, "copy "+from+"/pub /runs/shared"))
+	}
 	verdict(t, "which stays open", true, bobs["read"]("/runs/shared/f", ""))
 }

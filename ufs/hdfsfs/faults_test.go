@@ -10,6 +10,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"reflect"
 	"slices"
 	"strings"
 	"sync"
@@ -423,7 +424,7 @@ func TestOpenForWrite(t *testing.T) {
 		}
 		for _, recursive := range []bool{false, true} {
 			for listed, err := range s.List(t.Context(), "", ufs.ListOptions{Recursive: recursive}) {
-				if err != nil || listed != info {
+				if err != nil || !reflect.DeepEqual(listed, info) {
 					t.Errorf("recursive %v: listed %+v, %v; is %+v", recursive, listed, err, info)
 				}
 			}

@@ -8,16 +8,17 @@ import (
 	"os/user"
 	"strconv"
 	"strings"
-	"sync"
 	"time"
+
+	lru "github.com/hashicorp/golang-lru/v2"
 )
 
 const (
 	// unknownID stands for the names that this host lacks. It is not nobody's 65534, as which programs run.
 	unknownID = 65533
 
-	maxOwners     = 4096 // names that are remembered
-	ownersLife    = 10 * time.Minute
+	maxOwners     = 1 << 16     // names that are remembered
+	unknownLife   = time.Minute // after which a name that was not found is looked up again
 	getentTimeout = 5 * time.Second
 )
 
@@ -27,9 +28,17 @@ type owners struct {
 	// These return their argument if the host does not know it.
 	idOf, nameOf func(string) string
 
-	mu    sync.Mutex
-	known map[string]string
-	since time.Time // when known was empty
+	known *lru.Cache[ownerKey, ownerAnswer]
+}
+
+type ownerKey struct {
+	text   string
+	isName bool
+}
+
+type ownerAnswer struct {
+	text string
+	at   time.Time
 }
 
 // The fields of a line of getent.
@@ -49,7 +58,9 @@ func getent(database, key string, field int) string {
 
 // newUsers takes self, as whom the store acts, for this process's user if it is unknown.
 func newUsers(self string) *owners {
+	known, _ := lru.New[ownerKey, ownerAnswer](maxOwners) // the size is positive
 	return &owners{
+		known: known,
 		idOf: func(name string) string {
 			if u, err := user.Lookup(name); err == nil {
 				return u.Uid
@@ -69,7 +80,9 @@ func newUsers(self string) *owners {
 }
 
 func newGroups() *owners {
+	known, _ := lru.New[ownerKey, ownerAnswer](maxOwners) // the size is positive
 	return &owners{
+		known: known,
 		idOf: func(name string) string {
 			if g, err := user.LookupGroup(name); err == nil {
 				return g.Gid
@@ -86,7 +99,7 @@ func newGroups() *owners {
 }
 
 func (o *owners) id(name string) uint32 {
-	id, err := strconv.ParseUint(o.remembered("name "+name, func() string { return o.idOf(name) }), 10, 32)
+	id, err := strconv.ParseUint(o.remembered(name, true, o.idOf), 10, 32)
 	if err != nil {
 		return unknownID
 	}
@@ -98,18 +111,16 @@ func (o *owners) name(id *uint32, present string) string {
 	if id == nil || *id == o.id(present) {
 		return present
 	}
-	digits := strconv.FormatUint(uint64(*id), 10)
-	return o.remembered(digits, func() string { return o.nameOf(digits) })
+	return o.remembered(strconv.FormatUint(uint64(*id), 10), false, o.nameOf)
 }
 
-func (o *owners) remembered(key string, lookUp func() string) string {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	if len(o.known) >= maxOwners || time.Since(o.since) > ownersLife {
-		o.known, o.since = make(map[string]string), time.Now()
+// remembered returns what convert makes of a name or number. It keeps nobody else waiting.
+func (o *owners) remembered(key string, isName bool, convert func(string) string) string {
+	k := ownerKey{key, isName}
+	if last, ok := o.known.Get(k); ok && (last.text != key || time.Since(last.at) < unknownLife) {
+		return last.text
 	}
-	if _, ok := o.known[key]; !ok {
-		o.known[key] = lookUp()
-	}
-	return o.known[key]
+	text := convert(key)
+	o.known.Add(k, ownerAnswer{text, time.Now()})
+	return text
 }

@@ -13,6 +13,7 @@ import (
 // so the permissions are only those that are left after them.
 func (s *Store) follow(t *tree, path string, flags int) (info ufs.Info, err error) {
 	var via string
+	var link attributes
 	var way []*attr.Attr
 	t.detour = func(dir int) error {
 		a, err := statAt(dir, "", flags)
@@ -27,7 +28,9 @@ func (s *Store) follow(t *tree, path string, flags int) (info ufs.Info, err erro
 		}
 		if a.is(unix.S_IFLNK) {
 			target, err := readlink(dir, name)
-			via = cmp.Or(via, target)
+			if via == "" {
+				via, link = target, a
+			}
 			return cmp.Or[error](err, unix.ELOOP)
 		}
 		var ok bool
@@ -39,7 +42,7 @@ func (s *Store) follow(t *tree, path string, flags int) (info ufs.Info, err erro
 	if err != nil {
 		return ufs.Info{}, err
 	}
-	info.Attr.Via = via
+	info.Attr.Via, info.Attr.ViaUID, info.Attr.ViaGID = via, link.uid, link.gid
 	for _, dir := range way {
 		info.Attr.Behind(dir)
 	}

@@ -341,8 +341,8 @@ func testRefusals(t *testing.T, f Fixture) {
 		_, err = a.Symlink(ctx, "link", "f", attr.Change{})
 		wantKind(t, "Symlink", err, errs.ReadOnly)
 	}
-	if a := stat(t, readOnly, "f").Attr; a != nil {
-		t.Errorf("a read-only store tells attributes: %+v", a)
+	if a := stat(t, readOnly, "f").Attr; (a == nil) != (file.Attr == nil) || a != nil && a.Mode != file.Attr.Mode {
+		t.Errorf("a read-only store tells the attributes %+v, want %+v", a, file.Attr)
 	}
 	w.Want(t, file, "kept")
 	w.WantNames(t, "", "f")

@@ -31,14 +31,14 @@ func (c *Copy) KeepsOld(f *File) bool { return c.job.BackupDir != "" && f.old !=
 
 // BackUp moves what the target has under the name of a file to the backup directory.
 func (c *Copy) BackUp(ctx context.Context, f *File) error {
-	err := c.discard(ctx, f.old)
-	if err == nil { // its line has moved with it
-		err = c.index(ctx, c.changeFor(&f.source.record))
+	if err := c.discard(ctx, f.old); err != nil {
+		return err
 	}
-	if err == nil {
-		f.old, f.redo = nil, true
+	if err := c.index(ctx, c.changeFor(&f.source.record)); err != nil {
+		return err
 	}
-	return err
+	f.old, f.redo = nil, true
+	return nil
 }
 
 // discard is remove, but moves what is no directory to the backup directory if the job has one.

@@ -50,6 +50,7 @@ func (c *Copy) attrFor(r *record) attr.Change {
 	if a.Mode == nil {
 		a = a.Then(r.guard)
 	}
+	narrow(&a, r.guard)
 	a = modes.Copied(c.account, a, r.isDir())
 	a = a.WithStoredACLs(attr.OrNone(a.ACL), attr.OrNone(a.DefaultACL)) // nothing is inherited
 	switch a.Xattrs = nil; {

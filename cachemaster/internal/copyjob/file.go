@@ -102,7 +102,7 @@ func (c *Copy) Distrust(ctx context.Context, f *File, wrong bool) error {
 	if err := c.remove(ctx, f.source); err != nil {
 		return err
 	}
-	return c.index(ctx, c.changeFor(&f.source.record))
+	return c.indexFile(ctx, f)
 }
 
 // Refresh looks both sides of a file up again, and returns the version that is to be copied now.
@@ -131,5 +131,5 @@ func (c *Copy) Refresh(ctx context.Context, f *File) (*block.Ticket, error) {
 	if err := c.authorize(ctx, f); err != nil {
 		return nil, err
 	}
-	return f.source.ticket, c.index(ctx, c.changeFor(&f.source.record))
+	return f.source.ticket, c.indexFile(ctx, f)
 }

@@ -49,6 +49,7 @@ func (c *Copy) Finish(ctx context.Context, to Accounts) {
 			}
 		})
 	}))
+	to.fail(ctx, c.target.root, c.saveIndex(ctx))
 }
 
 // finisher is the last pass.
@@ -164,6 +165,7 @@ func (f *finisher) complete(ctx context.Context, p pair, stored bool) (*record, 
 	if err := f.source.addXattrs(ctx, src); err != nil {
 		return f.kept(p), f.failure(src, err)
 	}
+	size := src.size
 	if src.isRegular() {
 		f.matchVersion(src, dst)
 	}
@@ -183,7 +185,7 @@ func (f *finisher) complete(ctx context.Context, p pair, stored bool) (*record, 
 		return &src.record, nil
 	}
 	change := f.changeFor(&src.record)
-	change.made, change.last = true, f.whole
+	change.last = f.whole || src.isDir() || dst.stored.size == size && src.stored != nil && dst.stored.modified.After(src.stored.modified)
 	if err := f.note(ctx, &f.lines, change); !errors.Is(err, errs.Permission) { // as with cp -p into somebody else's directory
 		return &src.record, f.failure(src, err)
 	}

@@ -3,10 +3,10 @@ package copyjob
 import (
 	"cmp"
 	"context"
-	"strings"
 	"syscall"
 
 	"millrace/cachemaster/internal/manifest"
+	"millrace/cachemaster/internal/modes"
 	"millrace/internal/attr"
 	"millrace/internal/nspath"
 	"millrace/ufs"
@@ -17,7 +17,7 @@ import (
 // gets its bytes, and only the last pass gives it more permissions than it had.
 
 // linesAtOnce bounds the lines of one Raft command, and the files that wait for it.
-const linesAtOnce = 256
+const linesAtOnce = 512
 
 // lines are those that are not entered yet.
 type lines []*manifest.Line
@@ -60,7 +60,7 @@ func (c *Copy) note(ctx context.Context, to *lines, change indexChange) error {
 	case usual:
 		line = &manifest.Line{Path: line.Path}
 	case old == nil || old.Mode == nil:
-	case !change.last && restricts(old):
+	case !change.last && old.Restricts():
 		narrowLine(line, old)
 		fallthrough
 	default:
@@ -75,20 +75,16 @@ func (c *Copy) note(ctx context.Context, to *lines, change indexChange) error {
 	return err
 }
 
-func restricts(l *manifest.Line) bool {
-	return attr.IsPrivate(l.Mode) || strings.HasSuffix(string(l.Path), "/") && *l.Mode&0o111 != 0o111
-}
-
-// narrowLine leaves in l what old grants too.
+// narrowLine leaves in l what old grants too. A file that changes its owner is root's meanwhile.
 func narrowLine(l, old *manifest.Line) {
-	mask := *old.Mode | 0o1000
+	mask := *old.Mode | 0o1700
 	if ifOther(l.UID, old.UID) != nil {
-		mask &^= 0o700
+		l.UID = new(uint32(0))
 	}
 	if ifOther(l.GID, old.GID) != nil {
-		mask &^= 0o070
+		l.ACL, mask = "", mask&^0o070
 	}
-	if l.Mode = masked(l.Mode, mask); l.ACL != old.ACL || mask != *old.Mode|0o1000 {
+	if l.Mode = masked(l.Mode, mask); l.ACL != old.ACL {
 		l.ACL = ""
 	}
 }
@@ -110,6 +106,38 @@ func (c *Copy) enterLines(ctx context.Context, ls *lines) error {
 func (c *Copy) index(ctx context.Context, change indexChange) error {
 	var one lines
 	return cmp.Or(c.note(ctx, &one, change), c.enterLines(ctx, &one))
+}
+
+// indexFile is index for a file that is about to be written.
+func (c *Copy) indexFile(ctx context.Context, f *File) error {
+	var one lines
+	return cmp.Or(c.noteFile(ctx, &one, f), c.enterLines(ctx, &one))
+}
+
+// noteFile leaves the line to a version that may go to the backup directory, and takes it along.
+func (c *Copy) noteFile(ctx context.Context, to *lines, f *File) error {
+	if c.KeepsOld(f) {
+		return nil
+	}
+	return c.note(ctx, to, c.changeFor(&f.source.record))
+}
+
+// indexManifest hides a manifest that names what is private.
+func (c *Copy) indexManifest(ctx context.Context, private bool) error {
+	a := attr.Change{Mode: new(uint32(0o644)), UID: new(uint32(0))}
+	if private {
+		a.Mode = new(uint32(manifestMode))
+	}
+	return c.index(ctx, indexChange{path: c.target.path(ManifestName), kind: syscall.S_IFREG, attr: modes.Copied(c.account, a, false), made: true, last: true})
+}
+
+// saveIndex is for a cluster that binds the copy after the loss of this one. The log warns of a bucket that refuses it.
+func (c *Copy) saveIndex(ctx context.Context) error {
+	x := c.Namespace.Index(c.to)
+	if x == nil || !c.indexes() {
+		return nil
+	}
+	return c.retry(ctx, func() error { return ifTransient(x.Save(ctx)) })
 }
 
 // guardOf returns the permissions that a line, which may be nil, has.

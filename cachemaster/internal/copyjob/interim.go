@@ -3,11 +3,13 @@ package copyjob
 import (
 	"cmp"
 	"context"
+	"errors"
 
 	"millrace/cachemaster/edit"
 	"millrace/cachemaster/internal/manifest"
 	"millrace/cachemaster/namespace"
 	"millrace/internal/attr"
+	"millrace/internal/errs"
 )
 
 // Modes are set by the last pass. This is what the first one does so that the files of a run that is
@@ -19,17 +21,38 @@ func (p *planner) openManifest(ctx context.Context, root *node) error {
 	if p.to.Native != nil || !root.isDir() || root.attr.Mode == nil || keepsAttr(p.to) && !p.dirs[0].exists {
 		return nil
 	}
-	return ifTransient(p.retry(ctx, func() error {
-		old, err := p.target.findManifests(ctx)
-		p.continued = len(old) > 0 && old[0].dir == p.target.root
-		if err == nil && len(old) == 0 {
-			return p.writeManifest(ctx, func(w *manifest.Writer) error { return w.Add(root.line()) })
-		} else if err == nil && !keepsAttr(p.to) {
-			p.old = layers{side: p.target, broken: func(_ *layer, err error) { p.oldErr = err }}
-			p.old.push(ctx, old[0], "")
-		}
+	var old []*manifestFile
+	err := p.retry(ctx, func() (err error) {
+		old, err = p.target.findManifests(ctx)
 		return err
-	}))
+	})
+	if err != nil {
+		return ifTransient(err)
+	}
+	if p.continued = len(old) > 0 && old[0].dir == p.target.root; p.dirs[0].exists {
+		if err := p.protectInIndex(ctx, root); err != nil { // before a manifest makes it a copy
+			return err
+		}
+	}
+	if len(old) == 0 {
+		return ifTransient(p.retry(ctx, func() error {
+			return p.writeManifest(ctx, func(w *manifest.Writer) error { return w.Add(root.line()) })
+		}))
+	} else if !keepsAttr(p.to) {
+		p.old = layers{side: p.target, broken: func(_ *layer, err error) { p.oldErr = err }}
+		p.old.push(ctx, old[0], "")
+	}
+	return nil
+}
+
+// protectInIndex gives its line to a directory that the target has.
+func (p *planner) protectInIndex(ctx context.Context, dir *node) error {
+	noted := len(p.lines)
+	if err := p.note(ctx, &p.lines, p.changeFor(&dir.record)); err != nil || len(p.lines) == noted {
+		return err
+	}
+	defer p.Editor.Closed(p.target.path(dir.key))
+	return p.release(ctx)
 }
 
 // protect comes before anything is copied into a directory. It takes from the target's the
@@ -38,15 +61,11 @@ func (p *planner) protect(ctx context.Context, src, dst *node) (err error) {
 	if !src.isDir() || dst == nil {
 		return nil
 	}
-	noted := len(p.lines)
-	if err := p.note(ctx, &p.lines, p.changeFor(&src.record)); err != nil {
+	if err := p.protectInIndex(ctx, src); errors.Is(err, errs.Permission) {
 		p.dirs[len(p.dirs)-1].failed = true
 		return p.failure(p.source.path(src.key), err)
-	} else if len(p.lines) > noted {
-		if err := p.release(ctx); err != nil {
-			return err
-		}
-		p.Editor.Closed(p.target.path(src.key))
+	} else if err != nil {
+		return err
 	}
 	switch {
 	case src.attr.Mode == nil || p.narrowed:

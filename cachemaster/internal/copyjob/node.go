@@ -31,7 +31,7 @@ type record struct {
 	origin   attr.Origin // of a link
 	withheld bool        // a link that only the manifest has, although its under-store has links
 
-	// guard is what a bucket's index has beside it. It counts where attr has no mode, and goes into no manifest.
+	// guard is what a bucket's index has beside it. It narrows attr or stands in for it, and goes into no manifest.
 	guard attr.Change
 
 	from *manifestFile // that has this record; nil if none

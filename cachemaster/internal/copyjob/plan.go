@@ -395,7 +395,7 @@ func (p *planner) makeOrWithhold(ctx context.Context, r *record) error {
 func (p *planner) yieldFile(ctx context.Context, f *File) error {
 	err := p.authorize(ctx, f)
 	if err == nil {
-		err = p.note(ctx, &p.lines, p.changeFor(&f.source.record))
+		err = p.noteFile(ctx, &p.lines, f)
 	}
 	if err == nil {
 		e := p.entryOf(f.source)

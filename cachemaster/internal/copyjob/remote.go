@@ -14,7 +14,6 @@ import (
 	"millrace/api/wire"
 	"millrace/block"
 	"millrace/cachemaster/internal/manifest"
-	"millrace/cachemaster/internal/modes"
 	"millrace/internal/attr"
 	"millrace/internal/errs"
 )
@@ -114,12 +113,8 @@ func (c *Copy) writeManifest(ctx context.Context, fill func(*manifest.Writer) er
 	if err := cmp.Or(fill(w), w.Close(), buffer.Flush()); err != nil {
 		return err
 	}
-	if x := c.Namespace.Index(c.to); x != nil && c.indexes() {
-		own := attr.Change{Mode: new(uint32(manifestMode)), UID: new(uint32(0))}
-		err := c.index(ctx, indexChange{path: c.target.path(ManifestName), kind: syscall.S_IFREG, attr: modes.Copied(c.account, own, false), made: true, last: true})
-		if err := cmp.Or(err, ifTransient(x.Save(ctx))); err != nil { // for a cluster that binds the copy after the loss of this one
-			return err
-		}
+	if err := c.indexManifest(ctx, w.Private); err != nil {
+		return err
 	}
 	defer c.wrote(ManifestName)
 	_, err = remote.stream.CloseAndRecv()

@@ -67,7 +67,7 @@ func (s side) describe(ctx context.Context, c *modes.Checker, f *namespace.File,
 	v, err := c.File(ctx, f)
 	if a := f.Info.Attr; a != nil && a.Via != "" && s.linksIn != nil && attr.StaysWithin(strings.TrimPrefix(below, *s.linksIn), a.Via) {
 		f, v = new(*f), modes.Verdict{}
-		f.Info.Attr = &attr.Attr{Link: a.Via, UID: a.UID, GID: a.GID}
+		f.Info.Attr = &attr.Attr{Link: a.Via, UID: a.ViaUID, GID: a.ViaGID}
 	}
 	n := nodeOf(s.Namespace, f, below)
 	n.stored.closed = v.Denied != nil

@@ -112,6 +112,11 @@ func (l *Line) Attr() attr.Change {
 	return c
 }
 
+// Restricts reports whether it keeps anybody from reading the file, or what is in the directory.
+func (l *Line) Restricts() bool {
+	return l.Link == "" && (attr.IsPrivate(l.Mode) || l.Mode != nil && l.Type == typeNames[syscall.S_IFDIR] && *l.Mode&0o111 != 0o111)
+}
+
 // IndexTrust returns the trust of a link in an index. All writers of a bucket write that, so none is trusted.
 func (l *Line) IndexTrust() attr.Trust {
 	if attr.Origin(l.Origin) == attr.InertOrigin {
@@ -137,6 +142,8 @@ func (l *Line) Check() error {
 type Writer struct {
 	zip  *gzip.Writer
 	json *json.Encoder
+	// Private says that some line restricts who may read.
+	Private bool
 }
 
 // NewWriter writes the head. stored may be nil.
@@ -148,7 +155,10 @@ func NewWriter(to io.Writer, stored *Traits) (*Writer, error) {
 }
 
 // Add writes a line.
-func (w *Writer) Add(l *Line) error { return w.json.Encode(l) }
+func (w *Writer) Add(l *Line) error {
+	w.Private = w.Private || l.Restricts()
+	return w.json.Encode(l)
+}
 
 // Close ends the manifest, and not what it is written to.
 func (w *Writer) Close() error { return w.zip.Close() }

@@ -1,6 +1,7 @@
 package modes
 
 import (
+	"cmp"
 	"context"
 	"time"
 
@@ -18,6 +19,17 @@ const rootTimeout = time.Second
 type knownRoot struct {
 	attr  *attr.Attr
 	asked time.Time
+}
+
+// ShownRoot returns the attributes that mounts get for the root of a file system, given those that the namespace
+// shows. Without any a mount would open it to all, so the last ones hold, and before those it is closed.
+func (g *Guard) ShownRoot(m fsm.Mount, shown *attr.Attr) *attr.Attr {
+	if shown != nil {
+		g.roots.Add(m.ID, knownRoot{shown, time.Now()})
+		return shown
+	}
+	last, _ := g.roots.Get(m.ID)
+	return cmp.Or(last.attr, &attr.Attr{Mode: 0o700, Unset: attr.UnsetUID | attr.UnsetGID})
 }
 
 // rootAttr returns the attributes of a file system's root, given those that the namespace shows. It shows

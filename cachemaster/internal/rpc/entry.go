@@ -46,6 +46,10 @@ func (d *Deps) checkedEntry(ctx context.Context, c *modes.Checker, f *namespace.
 
 // describe signs the ticket if it is given a key. The bytes of all fields are in one array.
 func (d *Deps) describe(f *namespace.File, withTicket bool, key []byte) (*api.Entry, error) {
+	if f.Info.Path == "" && f.Info.Type == ufs.Dir && f.Mount.Tree() == nil && namespace.IsFileSystem(f.Mount) {
+		f = new(*f)
+		f.Info.Attr = d.Modes.ShownRoot(f.Mount, f.Info.Attr)
+	}
 	e := &api.Entry{Type: api.FileType_FILE_TYPE_DIR, MountId: f.Mount.ID}
 	mtime, err := d.DirTimes.ModTime(f)
 	if err != nil {

@@ -140,7 +140,7 @@ func (x *packed) texts() int {
 }
 
 // attrOverhead is what attributes take beside their text, in bytes, and so does an inode.
-const attrOverhead = 144
+const attrOverhead = 176
 
 // ticketOverhead is what a ticket takes beside its texts, in bytes.
 const ticketOverhead = 160

@@ -205,7 +205,7 @@ func (f *FS) checkDir(cancel <-chan struct{}, pid uint32, n *node) (valid time.D
 // are asked for as those of a file.
 func (f *FS) constant(n *node, v shown) bool {
 	if n.id == kernel.RootID {
-		return !f.Look.Writes
+		return !f.Look.Writes && !v.Attr.IsKept()
 	}
 	return v.mtime == packtime.NoStamp
 }
