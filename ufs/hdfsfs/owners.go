@@ -49,7 +49,7 @@ const fieldName, fieldID = 0, 2
 func getent(database, key string, field int) string {
 	ctx, cancel := context.WithTimeout(context.Background(), getentTimeout)
 	defer cancel()
-	out, _ := exec.CommandContext(ctx, "getent", "--", database, key).Output() // an image may lack the program
+	out, _ := exec.CommandContext(ctx, "getent", "--", database, key).Output() //nolint:gosec // the key is no option. An image may lack the program
 	if fields := strings.Split(string(out), ":"); len(fields) > fieldID {
 		return fields[field]
 	}

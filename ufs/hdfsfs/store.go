@@ -51,7 +51,7 @@ var _ ufs.Opener = Open
 // may be a nameservice of Hadoop's configuration. It asks nothing of the
 // network. Options that are wrong are errs.Invalid and named.
 func Open(_ context.Context, cfg ufs.Config) (ufs.Store, error) {
-	return open(cfg)
+	return open(cfg) //nolint:contextcheck // lookups of names outlive this call
 }
 
 func open(cfg ufs.Config) (*Store, error) {

@@ -165,11 +165,11 @@ func (l *listing) leadsBack(path string) error {
 // link yields a symbolic link as Stat shows it.
 func (l *listing) link(path string, isDir bool) error {
 	info, err := l.store.describe(l.tree, path, 0)
-	if err != nil && !errors.Is(err, errNeither) {
-		return l.goOn(path, l.store.fail("list", path, err))
-	}
-	if err != nil || (info.Type == ufs.Dir) != isDir {
+	if errors.Is(err, errNeither) || err == nil && (info.Type == ufs.Dir) != isDir {
 		return nil // replaced since its name was read
+	}
+	if err != nil {
+		return l.goOn(path, l.store.fail("list", path, err))
 	}
 	return l.emit(info)
 }

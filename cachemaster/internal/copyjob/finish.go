@@ -181,15 +181,21 @@ func (f *finisher) complete(ctx context.Context, p pair, stored bool) (*record, 
 	if unknown {
 		return f.kept(p), nil
 	}
-	if !stored || dst.stored.kind != src.kind {
-		return &src.record, nil
+	return &src.record, f.failure(src, f.noteLast(ctx, p, size))
+}
+
+// noteLast is note for the last pass. size is that of the source's file.
+func (f *finisher) noteLast(ctx context.Context, p pair, size int64) error {
+	src, dst := p.a, p.b
+	if dst == nil || dst.stored == nil || dst.stored.kind != src.kind {
+		return nil
 	}
 	change := f.changeFor(&src.record)
 	change.last = f.whole || src.isDir() || dst.stored.size == size && src.stored != nil && dst.stored.modified.After(src.stored.modified)
 	if err := f.note(ctx, &f.lines, change); !errors.Is(err, errs.Permission) { // as with cp -p into somebody else's directory
-		return &src.record, f.failure(src, err)
+		return err
 	}
-	return &src.record, nil
+	return nil
 }
 
 // matchVersion makes the record of a file fit the target, if that has another version than the record

@@ -44,29 +44,36 @@ func (d *Deps) checkedEntry(ctx context.Context, c *modes.Checker, f *namespace.
 	return e, err
 }
 
+// addAttr adds the attributes, and what can be changed.
+func (d *Deps) addAttr(e *api.Entry, f *namespace.File) {
+	a, writable := f.Info.Attr, ufs.Writable(f.Mount.Options)
+	direct := f.Mount.Tree() == nil && namespace.IsFileSystem(f.Mount)
+	if direct && f.Info.Path == "" && f.Info.Type == ufs.Dir {
+		a = d.Modes.ShownRoot(f.Mount, a)
+	}
+	if !writable && f.Mount.Tree() == nil && a == nil {
+		return
+	}
+	e.WriteBack, e.ReadOnlyStore = f.Mount.Back != nil, !writable
+	e.Attr, e.StrictAttr = wire.FromAttr(a), namespace.StrictAttr(f.Mount)
+	e.Writable = writable && !e.GetAttr().GetInode().GetReadOnly()
+	if direct && !writable {
+		e.Attr.ReadOnly = true
+	}
+	if a != nil && a.Link != "" && (d.Security.On() || a.Trust == attr.Inert) {
+		e.Attr.Origin = []byte(a.Trust.Origin(string(f.Mount.Path)))
+	}
+}
+
 // describe signs the ticket if it is given a key. The bytes of all fields are in one array.
 func (d *Deps) describe(f *namespace.File, withTicket bool, key []byte) (*api.Entry, error) {
-	if f.Info.Path == "" && f.Info.Type == ufs.Dir && f.Mount.Tree() == nil && namespace.IsFileSystem(f.Mount) {
-		f = new(*f)
-		f.Info.Attr = d.Modes.ShownRoot(f.Mount, f.Info.Attr)
-	}
 	e := &api.Entry{Type: api.FileType_FILE_TYPE_DIR, MountId: f.Mount.ID}
 	mtime, err := d.DirTimes.ModTime(f)
 	if err != nil {
 		return nil, err
 	}
 	e.MtimeMs, e.MtimeRest = wire.MTime(mtime)
-	if writable := ufs.Writable(f.Mount.Options); writable || f.Mount.Tree() != nil || f.Info.Attr != nil {
-		e.WriteBack, e.ReadOnlyStore = f.Mount.Back != nil, !writable
-		e.Attr, e.StrictAttr = wire.FromAttr(f.Info.Attr), namespace.StrictAttr(f.Mount)
-		e.Writable = writable && !e.GetAttr().GetInode().GetReadOnly()
-		if !writable && f.Mount.Tree() == nil && f.Info.Attr.IsKept() {
-			e.Attr.ReadOnly = true
-		}
-		if a := f.Info.Attr; a != nil && a.Link != "" && (d.Security.On() || a.Trust == attr.Inert) {
-			e.Attr.Origin = []byte(a.Trust.Origin(string(f.Mount.Path)))
-		}
-	}
+	d.addAttr(e, f)
 	if f.Info.Type == ufs.Dir {
 		e.Path, e.Marker = []byte(f.Path), f.Info.Marker
 		return e, nil
