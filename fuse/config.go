@@ -38,7 +38,7 @@ type Config struct {
 	GID int64 `toml:"gid"`
 	// Umask is cleared from the modes 0444 of files and 0555 of directories,
 	// or 0666 and 0777 where they can be written; octal. It does not apply where
-	// FileMode or DirMode is set, or where the under-store keeps modes.
+	// FileMode or DirMode is set, or where a writable under-store keeps modes.
 	Umask string `toml:"umask"`
 	// FileMode is the mode of all files, octal. With 0555 programs in the
 	// mount can be started, with 0644 copies of files can be changed. Empty:

@@ -18,6 +18,7 @@ import (
 	"millrace/internal/security"
 	"millrace/internal/security/securitytest"
 	"millrace/internal/testenv"
+	"millrace/internal/testmode"
 	"millrace/test/hosts"
 )
 
@@ -30,7 +31,12 @@ func TestClosedToStrangers(t *testing.T) {
 	t.Cleanup(func() { must.OK(t, far.Close()) })
 	must.OK(t, far.Add(t.Context(), farHost))
 	for _, mode := range []string{security.Auto, security.Required} {
-		t.Run(mode, func(t *testing.T) { newClosedSite(t, mode, far).check(t, mode) })
+		t.Run(mode, func(t *testing.T) {
+			if mode != security.Auto {
+				testmode.Long(t)
+			}
+			newClosedSite(t, mode, far).check(t, mode)
+		})
 	}
 }
 

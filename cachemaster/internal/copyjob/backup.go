@@ -115,5 +115,5 @@ func (c *Copy) mkdirLike(ctx context.Context, p, key string, there *node) error 
 	if err != nil || like == nil || !like.isDir() {
 		return err
 	}
-	return c.index(ctx, indexChange{path: p, kind: like.kind, attr: c.attrFor(&like.record), made: there == nil || key != ""})
+	return c.index(ctx, indexChange{path: p, kind: like.kind, attr: c.attrFor(&like.record), made: there == nil || key != "" || c.continued})
 }
