@@ -84,7 +84,8 @@ func drainedWorker(c *cluster) func() {
 func cachedFiles(c *cluster) func() {
 	b, dir := c.bucket("data", []string{"small", "d/50% of ü"}, "block_size=1MiB"), c.t.TempDir()
 	b.Put(c.t, "large", content("large", 3500<<10))
-	must.OK(c.t, os.WriteFile(filepath.Join(dir, "file"), content("file", 700<<10), 0o640))
+	must.OK(c.t, os.WriteFile(filepath.Join(dir, "file"), content("file", 700<<10), 0o444)) // the modes that releases show for all
+	must.OK(c.t, os.Chmod(dir, 0o555))
 	must.OK(c.t, os.Chtimes(filepath.Join(dir, "file"), time.Time{}, time.Unix(1500000000, 0))) // the first release shows no nanoseconds
 	c.bind("/local", "file://"+dir)
 	if c.release.AtLeast(testenv.SecondRelease) {
