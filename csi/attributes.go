@@ -16,7 +16,10 @@ const (
 	keyPath    = "path"
 	keyOptions = "mountOptions"
 	keyShared  = "shared"
-	keyInline  = "csi.storage.k8s.io/ephemeral" // set by the kubelet, whatever the pod says
+
+	// The kubelet sets these, whatever the pod says.
+	keyInline    = "csi.storage.k8s.io/ephemeral"
+	keyNamespace = "csi.storage.k8s.io/pod.namespace"
 
 	// The kubelet passes on only the first access mode of a volume. This attribute says that
 	// another one writes. Plugins that do not know it ignore it, because of its slash.

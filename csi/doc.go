@@ -9,6 +9,6 @@
 //   - The plugin keeps no state and serves no mount, so it may be killed at any time.
 //   - Every call may be repeated.
 //   - DeleteVolume removes only a directory that CreateVolume made.
-//   - An inline volume, which any author of a pod can describe, gets no more than the
-//     operator's InlinePolicy allows.
+//   - An inline volume or one of a shared class, which any author of a pod can ask for, gets no
+//     more than the Grants of the pod's namespace.
 package csi

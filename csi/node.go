@@ -3,30 +3,19 @@ package csi
 import (
 	"context"
 	"path"
-	"slices"
+	"strings"
 
 	spec "github.com/container-storage-interface/spec/lib/go/csi"
 
 	"millrace/csi/mounter"
 	"millrace/internal/errs"
-	"millrace/internal/nspath"
 )
-
-// InlinePolicy says what volumes may show that a pod describes by itself.
-type InlinePolicy struct {
-	Paths    []string // directories of the namespace, with all below them
-	Writable bool     // otherwise all inline volumes are read-only
-}
-
-func (p InlinePolicy) allows(dir string) bool {
-	return slices.ContainsFunc(p.Paths, func(root string) bool { return nspath.Within(dir, path.Clean(root)) })
-}
 
 // Node is the service that the kubelet calls.
 type Node struct {
 	spec.UnimplementedNodeServer
 	ID      string // the name of the node
-	Inline  InlinePolicy
+	Grants  Grants
 	Mounter *mounter.Client
 }
 
@@ -57,11 +46,12 @@ func (n *Node) NodePublishVolume(ctx context.Context, r *spec.NodePublishVolumeR
 	if err != nil {
 		return nil, err
 	}
-	if attributes[keyInline] == "true" {
-		if !n.Inline.allows(dir) {
-			return nil, failf(errs.Permission, "inline volumes may show %q, but not %q: use a PersistentVolume, or add it to csi.inline.paths of the chart", n.Inline.Paths, dir)
+	if attributes[keyInline] == "true" || strings.HasPrefix(r.GetVolumeId(), sharedPrefix) {
+		granted, err := n.Grants.check(attributes[keyNamespace], dir)
+		if err != nil {
+			return nil, err
 		}
-		readOnly = readOnly || !n.Inline.Writable
+		readOnly = readOnly || !granted
 	}
 	writable := writes(capability) || attributes[keyWritable] == "true"
 	return &spec.NodePublishVolumeResponse{}, n.Mounter.Publish(ctx, mounter.Volume{

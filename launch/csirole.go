@@ -26,7 +26,7 @@ type CSIPlan struct {
 	NodeID             string
 	MounterSocket      string
 	RegistrationSocket string // empty: something else tells the kubelet of the plugin
-	Inline             csi.InlinePolicy
+	Grants             csi.Grants
 }
 
 // RunCSI runs the CSI plugin in this process until ctx ends.
@@ -49,7 +49,7 @@ func (n *node) startCSI(ctx context.Context, p CSIPlan) error {
 	}
 	plugin := &csi.Plugin{Name: p.Name, Version: n.deps.Version, Log: n.log.With("role", "csi")}
 	if p.NodeID != "" {
-		plugin.Node = &csi.Node{ID: p.NodeID, Inline: p.Inline, Mounter: mounter.NewClient(p.MounterSocket)}
+		plugin.Node = &csi.Node{ID: p.NodeID, Grants: p.Grants, Mounter: mounter.NewClient(p.MounterSocket)}
 	}
 	if p.Controller {
 		c, err := n.dialCSI(ctx, "csi controller", through)

@@ -71,7 +71,7 @@ func (n *node) startMounter(ctx context.Context, p MounterPlan) error {
 
 func (n *node) starter(counters *mountCounters, flags []string) mounter.Starter {
 	return func(ctx context.Context, v mounter.Volume, point, dataDir string) (*child.Process, error) {
-		args := []string{"mount", point, "--path", v.Path, "--options", volumeOptions(v), "--data-dir", dataDir, "--http-listen", Loopback + ":0"}
+		args := []string{"mount", point, "--path", v.Path, "--scoped", "--options", volumeOptions(v), "--data-dir", dataDir, "--http-listen", Loopback + ":0"}
 		mount, err := n.startChild(ctx, slices.Concat(args, flags))
 		if err != nil {
 			return nil, err

@@ -7,11 +7,15 @@ import (
 	"github.com/spf13/pflag"
 
 	"millrace/csi"
+	"millrace/csi/certs"
+	"millrace/internal/access"
 	"millrace/launch"
 )
 
 func newCSICommand(a *app) *cobra.Command {
-	var p launch.CSIPlan
+	p := launch.CSIPlan{Grants: csi.Grants{}}
+	var grants, inlinePaths []string
+	var inlineWritable bool
 	c := &cobra.Command{
 		Use:   "csi",
 		Short: "Run the CSI plugin, which provides volumes to Kubernetes pods",
@@ -24,6 +28,18 @@ func newCSICommand(a *app) *cobra.Command {
 				return usagef("--node or --controller is needed")
 			case p.NodeID != "" && p.MounterSocket == "":
 				return usagef("--node needs --mounter-socket")
+			}
+			level := access.Read
+			if inlineWritable {
+				level = access.Write
+			}
+			for _, dir := range inlinePaths {
+				grants = append(grants, csi.AllNamespaces+":"+level.String()+":"+dir)
+			}
+			for _, grant := range grants {
+				if err := p.Grants.Add(grant); err != nil {
+					return usageError{err}
+				}
 			}
 			s, _, err := a.settings(cmd, nil)
 			if err != nil {
@@ -39,9 +55,29 @@ func newCSICommand(a *app) *cobra.Command {
 	f.StringVar(&p.NodeID, "node", "", "serve the kubelet of the node with this `NAME`")
 	f.StringVar(&p.MounterSocket, "mounter-socket", "", "`PATH` of the socket of this node's mounter")
 	f.StringVar(&p.RegistrationSocket, "registration-socket", "", "`PATH` of the socket to create in the kubelet's plugins_registry directory")
-	f.StringArrayVar(&p.Inline.Paths, "inline-path", nil, "`PATH` in the namespace that inline volumes may mount; may be repeated")
-	f.BoolVar(&p.Inline.Writable, "inline-writable", false, "let pods write to inline volumes")
-	c.AddCommand(newCSIMounterCommand(a))
+	f.StringArrayVar(&grants, "grant", nil, "let the pods of a Kubernetes namespace mount a path inline or by a shared class, as `NAMESPACE:read|write:PATH`; may be repeated")
+	f.StringArrayVar(&inlinePaths, "inline-path", nil, "`PATH` that is granted to all Kubernetes namespaces; may be repeated")
+	f.BoolVar(&inlineWritable, "inline-writable", false, "let pods write at each --inline-path")
+	c.AddCommand(newCSIMounterCommand(a), newCSICertsCommand(a))
+	return c
+}
+
+func newCSICertsCommand(a *app) *cobra.Command {
+	var k certs.Keeper
+	c := &cobra.Command{
+		Use:   "certs RELEASE NAMESPACE",
+		Short: "Make and renew the certificates of a Helm release, in Kubernetes Secrets",
+		Args:  cobra.ExactArgs(2),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			s, _, err := a.settings(cmd, nil)
+			if err != nil {
+				return err
+			}
+			k.Release, k.Namespace, k.Log = args[0], args[1], a.logger(s)
+			return k.Run(cmd.Context())
+		},
+	}
+	c.Flags().StringVar(&k.ClusterDomain, "cluster-domain", "cluster.local", "`DOMAIN` of the Services, whose names the certificates have")
 	return c
 }
 

@@ -18,7 +18,7 @@ import (
 func newMountCommand(a *app) *cobra.Command {
 	bind := bindings{"data-dir": "fuse.data_dir", "http-listen": "fuse.http_listen"}
 	var options, root string
-	var background, unlessMounted, takeOver bool
+	var background, unlessMounted, takeOver, scoped bool
 	c := &cobra.Command{
 		Use:   "mount MOUNTPOINT",
 		Short: "Mount the namespace on a local directory with FUSE",
@@ -36,6 +36,9 @@ func newMountCommand(a *app) *cobra.Command {
 			}
 			if !strings.HasPrefix(root, "/") {
 				return usagef("--path %q: want a path of the namespace, starting with a slash", root)
+			}
+			if scoped {
+				s.Security.Scope = nspath.Clean(root)
 			}
 			if err := s.NeedDirs("fuse"); err != nil {
 				return err
@@ -63,6 +66,8 @@ func newMountCommand(a *app) *cobra.Command {
 	f.BoolVar(&unlessMounted, "unless-mounted", false, "with --background: succeed if the same path of the same cluster is already mounted there")
 	f.BoolVar(&takeOver, "take-over", false, "continue the mount of another process, as the CSI mounter does")
 	f.Lookup("take-over").Hidden = true
+	f.BoolVar(&scoped, "scoped", false, "use no grant outside of --path, as the mounts of CSI volumes do")
+	f.Lookup("scoped").Hidden = true
 	f.String("data-dir", "", "`DIR` for lock files, addresses and logs")
 	f.String("http-listen", "", "`HOST:PORT` of /metrics, /healthz, /readyz and /debug/pprof")
 	return c

@@ -50,7 +50,7 @@ securityContext:
   capabilities: {drop: [ALL]}
   seccompProfile: {type: RuntimeDefault}
 
-# master, worker, gateway, node and controller also take nodeSelector, tolerations,
+# master, worker, gateway, node, controller and certs also take nodeSelector, tolerations,
 # affinity, topologySpreadConstraints, podLabels, podAnnotations and env.
 
 master:
@@ -92,10 +92,10 @@ worker:
 gateway:
   enabled: true
   # A Secret whose key `credentials` has the keys of S3 clients, as ~/.aws/credentials does.
-  # S3 is offered only with it, or where security is required.
+  # Where security is required, they have the grants of everyone, and S3 is offered without it too.
   credentialsSecret: ""
-  # Offers WebHDFS, through which every pod that reaches it may read. Where security is required,
-  # it is offered anyway, to the holders of tokens.
+  # Where security is not required, this offers WebHDFS, through which every pod may then read.
+  # Otherwise it is always offered, to the holders of tokens.
   webhdfs: false
   # A gateway that restarts cuts its connections, so by default no upgrade restarts it.
   updateStrategy: OnDelete
@@ -109,9 +109,12 @@ csi:
   enabled: true
   driverName: millrace.csi # each release in a cluster needs its own
   kubeletDir: /var/lib/kubelet
-  # What everybody who may create a pod can mount as an inline volume. No paths: nothing.
+  # What the pods of a namespace may mount as an inline volume or by a shared class, such as
+  # {namespace: training, level: read, path: /datasets}. The level is read or write.
+  grants: []
+  # The same for all namespaces.
   inline:
-    paths: [/]
+    paths: []
     writable: false
   # The classes of dynamic volumes, by name:
   #
@@ -140,9 +143,15 @@ controller:
     requests: {cpu: 10m, memory: 64Mi}
     limits: {memory: 512Mi}
 
-# Security is on with either secret or certManager.
+# The pod that makes and renews the certificates, unless security names another source.
+certs:
+  resources:
+    requests: {cpu: 1m, memory: 32Mi}
+    limits: {memory: 256Mi}
+
 security:
-  mode: required # or permissive
+  # With permissive or off, every pod that reaches a port is an administrator.
+  mode: required
   # A Secret with the files of `millrace certs issue master,worker,gateway,client,admin millrace`.
   secret: ""
   certManager:

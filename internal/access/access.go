@@ -93,6 +93,23 @@ func (r Rights) MaySomewhere(l Level) bool {
 	return slices.ContainsFunc(r.Grants, func(g Grant) bool { return g.Level >= l })
 }
 
+// Within returns what is left of the rights at and below a path.
+func (r Rights) Within(dir string) Rights {
+	all, whole := r.Grants, Grant{Path: dir}
+	r.Grants = nil
+	for _, g := range all {
+		if covers(g.Path, dir) {
+			whole.Level = max(whole.Level, g.Level)
+		} else if covers(dir, g.Path) {
+			r.Grants = append(r.Grants, g)
+		}
+	}
+	if whole.Level > 0 {
+		r.Grants = append(r.Grants, whole)
+	}
+	return r
+}
+
 // Sees reports whether a name may be shown: it may be read, or is a directory on the way
 // to something that may.
 func (r Rights) Sees(p string, isDir bool) bool {

@@ -22,6 +22,22 @@ func TestRights(t *testing.T) {
 	}
 }
 
+func TestWithin(t *testing.T) {
+	r := Rights{Grants: []Grant{{Load, "/"}, {Read, "/d"}, {Write, "/d/a/w"}, {Admin, "/d/ab"}}}
+	for p, want := range map[string]Level{"/": 0, "/d": 0, "/d/ab": 0, "/d/a": Load, "/d/a/x": Load, "/d/a/w/x": Write} {
+		for l := Read; l <= Admin; l++ {
+			if may := r.Within("/d/a").May(l, p); may != (l <= want) {
+				t.Errorf("%v %q: %v", l, p, may)
+			}
+		}
+	}
+	for _, dir := range []string{"/e", "/d/../e", ""} {
+		if left := (Rights{Grants: []Grant{{Write, "/d"}}}).Within(dir); len(left.Grants) > 0 {
+			t.Errorf("within %q: %v", dir, left)
+		}
+	}
+}
+
 func TestOnlyServersNameTheUserOfAShare(t *testing.T) {
 	local, mount, other := Rights{Name: "uid:7", Account: NewAccount(7, nil)}, Rights{Name: "a"}, Rights{Name: "b"}
 	if local.ShareOf("x") != local.ShareOf("y") {

@@ -37,6 +37,8 @@ type Caller struct {
 	Account *access.Account
 	// Maker is who a caller on another host says it is. That only decides who owns what it makes.
 	Maker *access.Account
+	// Scope is its Config.Scope.
+	Scope string
 	// Refused is why it may do nothing, as errs.Permission: its certificate is invalid, or it
 	// uses plaintext where that is not allowed.
 	Refused error

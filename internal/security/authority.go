@@ -28,6 +28,9 @@ const (
 	backdated = time.Hour
 )
 
+// IsDue reports whether a certificate that was issued for HostLife should be renewed: after 30 days.
+func IsDue(c *x509.Certificate) bool { return time.Until(c.NotAfter) < HostLife-30*24*time.Hour }
+
 // Authority issues the certificates of one cluster.
 type Authority struct {
 	certificate *x509.Certificate

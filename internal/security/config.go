@@ -58,6 +58,8 @@ type Config struct {
 	ReadUIDs []int `toml:"read_uids"`
 	// SudoUID is the user who has started a private server through sudo; 0 if there is none.
 	SudoUID int `toml:"-"`
+	// Scope, if set, is the path outside of which this process gives up its grants.
+	Scope string `toml:"-"`
 	// IgnoreModes, on the masters, lets commands, SDKs and gateways use files whatever their
 	// modes and owners are. Only mounts then check these.
 	IgnoreModes bool `toml:"ignore_modes"`

@@ -24,6 +24,9 @@ import (
 // administrators.
 const userHeader = "millrace-user-bin"
 
+// scopeHeader carries Config.Scope, which can only take rights away too.
+const scopeHeader = "millrace-scope-bin"
+
 // These carry an encoded access.Account: that of the user, and Caller.Maker.
 const (
 	accountHeader = "millrace-account"
@@ -137,6 +140,9 @@ func (t Transport) addUserHeaders(ctx context.Context, headers map[string]string
 		}
 		headers[name] = value
 	}
+	if t.s != nil && t.s.cfg.Scope != "" {
+		add(scopeHeader, t.s.cfg.Scope)
+	}
 	u, named := ctx.Value(userKey{}).(access.LocalUser)
 	if u.Excluded {
 		u.Level = excludedLevel
@@ -159,6 +165,7 @@ func accountIn(ctx context.Context, header string) *access.Account {
 // forwarded returns the caller as of the user that a call names.
 func forwarded(ctx context.Context, c Caller) Caller {
 	c.Account = accountIn(ctx, accountHeader)
+	c.Scope = strings.Join(metadata.ValueFromIncomingContext(ctx, scopeHeader), "")
 	if c.User.Account = c.User.Account.For(c.Account); c.User.Level == 0 {
 		if c.Maker = accountIn(ctx, makerHeader); c.Maker != nil {
 			c.Maker.Unchecked = true

@@ -17,9 +17,6 @@ import (
 	"millrace/internal/wait"
 )
 
-// renewAfter is the age at which certificates are renewed.
-const renewAfter = 30 * 24 * time.Hour
-
 // Agent keeps the files of this host up to date until ctx ends: its certificates, the masters'
 // addresses, the deny list and the secrets.
 func (h *Host) Agent(ctx context.Context) error {
@@ -89,7 +86,7 @@ func (h *Host) store(r *api.SyncHostReply) error {
 func due(role security.Role) bool {
 	for _, each := range role.HostRoles() {
 		chain, err := security.ReadCertificates(certificateFile(each))
-		if err != nil || time.Until(chain[0].NotAfter) < security.HostLife-renewAfter {
+		if err != nil || security.IsDue(chain[0]) {
 			return true
 		}
 	}

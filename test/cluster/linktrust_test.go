@@ -59,9 +59,9 @@ func startHomes(t *testing.T) *homes {
 	return h
 }
 
-func (h *homes) mountAs(t *testing.T, securityDir string) *Process {
+func (h *homes) mountAs(t *testing.T, securityDir string, flags ...string) *Process {
 	t.Helper()
-	m, err := h.AddMount()
+	m, err := h.AddMount(flags...)
 	must.OK(t, err)
 	m.Setenv("MILLRACE_SECURITY_DIR=" + securityDir)
 	launch(t, m)
@@ -114,6 +114,26 @@ func (h *homes) wantLink(t *testing.T, p string) {
 	t.Helper()
 	if e, err := h.cl.Stat(bounded(t), p, client.StatOptions{}); err != nil || !e.IsLink() {
 		t.Errorf("%s is no link: %v", p, err)
+	}
+}
+
+// TestLinksOfAVolumeStayInIt mounts Bob's home as the CSI mounter does, under a name that may write everywhere.
+func TestLinksOfAVolumeStayInIt(t *testing.T) {
+	testmode.Long(t)
+	t.Parallel()
+	h := startHomes(t)
+	boss, err := h.User(t.Context(), "boss")
+	must.OK(t, err)
+	for _, home := range []string{"/other", "/back", "/nas"} {
+		h.do(t, fmt.Sprintf("mkdir %s/ann; mkdir %[1]s/bob", home))
+		must.OK(t, writeWhole(bounded(t), h.cl, home+"/ann/key", h.secret))
+		h.grant(t, "write", home+"/bob")
+		h.mount = h.mountAs(t, boss, "--path", home+"/bob", "--scoped")
+		h.do(t, "! mkdir d; ! cp /etc/passwd d/f; ! mv d/f f; ! ln -s f near; ! cmp near /etc/passwd; ! rmdir d; cat "+home+"/bob/near")
+		if err := os.Symlink("../ann", in(h.mount, "far")); (err != nil) != (home == "/nas") {
+			t.Errorf("a link that leads upwards in %s: %v", home, err)
+		}
+		h.wantReach(t, home, "far/key", "")
 	}
 }
 

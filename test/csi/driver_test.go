@@ -72,8 +72,8 @@ func TestReadOnly(t *testing.T) {
 		})
 		n.must(err)
 		n.must(n.publish(func(r *spec.NodePublishVolumeRequest) {
-			r.VolumeCapability, r.VolumeContext, r.Readonly = reading, made.GetVolume().GetVolumeContext(), c.readOnly
-		}))
+			r.VolumeId, r.VolumeCapability, r.VolumeContext, r.Readonly = made.GetVolume().GetVolumeId(), reading, made.GetVolume().GetVolumeContext(), c.readOnly
+		}, inNamespace("team")))
 		if err := os.WriteFile(n.path("pods/v/new"), nil, 0o644); !errors.Is(err, c.want) {
 			t.Errorf("%+v: a write got %v", c, err)
 		}
@@ -94,6 +94,18 @@ func TestRefusals(t *testing.T) {
 	n := startNode(t)
 	for _, p := range []string{"/", "/database", "/data/../other"} {
 		n.wantCode("inline "+p, n.publish(attribute("csi.storage.k8s.io/ephemeral", "true"), attribute("path", p)), codes.PermissionDenied)
+	}
+	n.put("store/team:s/f", "theirs")
+	for _, way := range []change{attribute("csi.storage.k8s.io/ephemeral", "true"), func(r *spec.NodePublishVolumeRequest) { r.VolumeId = "shared:pvc" }} {
+		for _, namespace := range []string{"", "other", "tea"} {
+			n.wantCode("the namespace "+namespace, n.publish(way, inNamespace(namespace), attribute("path", "/team:s")), codes.PermissionDenied)
+		}
+		n.must(n.publish(way, inNamespace("team"), attribute("path", "/team:s")))
+		n.must(n.has("pods/v/f", "theirs"))
+		if err := os.Remove(n.path("pods/v/f")); !errors.Is(err, unix.EROFS) {
+			t.Errorf("a removal with a grant for reading got %v", err)
+		}
+		n.unpublish()
 	}
 	for key, value := range map[string]string{"path": "data", "bucket": "b", "mountOptions": "suid"} {
 		n.wantCode(key, n.publish(attribute(key, value)), codes.InvalidArgument)

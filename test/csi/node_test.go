@@ -149,7 +149,8 @@ func (n *node) startMounter(flags ...string) {
 
 func (n *node) startPlugin() {
 	n.plugin = n.start("csi", "--masters", n.masters, "--socket", n.path("csi.sock"), "--controller", "--node", "n1",
-		"--mounter-socket", n.path("m.sock"), "--registration-socket", n.path("r.sock"), "--inline-path", "/data")
+		"--mounter-socket", n.path("m.sock"), "--registration-socket", n.path("r.sock"), "--inline-path", "/data",
+		"--grant", "team:write:/data", "--grant", "team:read:/team:s")
 	conn := n.dial("csi.sock")
 	n.NodeClient, n.ControllerClient = spec.NewNodeClient(conn), spec.NewControllerClient(conn)
 }
@@ -166,6 +167,8 @@ type change = func(*spec.NodePublishVolumeRequest)
 func attribute(key, value string) change {
 	return func(r *spec.NodePublishVolumeRequest) { r.VolumeContext[key] = value }
 }
+
+func inNamespace(name string) change { return attribute("csi.storage.k8s.io/pod.namespace", name) }
 
 func readOnly(r *spec.NodePublishVolumeRequest) { r.Readonly = true }
 

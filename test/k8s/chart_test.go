@@ -48,7 +48,7 @@ func TestChart(t *testing.T) {
 		"",
 		strings.Join(whole, " "),
 		"-f testdata/everything.yaml -f values-monitoring.yaml",
-		"--set gateway.webhdfs=true",
+		"--set gateway.webhdfs=true,security.mode=off",
 		"--set master.replicas=1,csi.enabled=false,gateway.enabled=false,underStores=null",
 		"--set security.certManager.enabled=true,security.certManager.issuerRef.name=vault,security.mode=permissive",
 	} {
@@ -127,6 +127,15 @@ func TestDefaults(t *testing.T) {
 		{`--set-json worker.tiers=[{"medium":"ssd","size":"1Gi","hostPath":"/c","options":{"free_share":0.05}}]`, "free_share = 0.05\n", 1},
 		{"", "DAC_OVERRIDE", 0},
 		{"", "azure.workload.identity", 0},
+		{"", "--inline-path", 0},
+		{"-s templates/master.yaml", `MILLRACE_SECURITY_MODE, value: "required"`, 1},
+		{"-s templates/master.yaml --set security.mode=null", `MILLRACE_SECURITY_MODE, value: "required"`, 1},
+		{"-s templates/master.yaml --set security.mode=false", `MILLRACE_SECURITY_MODE, value: "off"`, 1}, // a bare off
+		{"--set security.mode=off,security.certManager.enabled=true", "-tls", 0},
+		{"", "args: [csi, certs", 1},
+		{"--set security.mode=off", "args: [csi, certs", 0},
+		{"-f values-secure.yaml", "args: [csi, certs", 0},
+		{"--set security.certManager.enabled=true", "args: [csi, certs", 0},
 		{`--set-json serviceAccount.annotations={"azure.workload.identity/client-id":"1"}`, `azure.workload.identity/use: "true"`, 2},
 		{"-f values-native.yaml", `["ufs","apply","/scratch","native:","copies=3","quota_bytes=500GiB"]`, 1},
 		// All that a checkpoint passes through is stopped last: master, worker, gateway, plugin and mounter.
@@ -209,6 +218,8 @@ func TestWrongValues(t *testing.T) {
 		"underStores.x.uri=native:":   "needs options.copies",
 		"worker.storage.hostPath=mnt": "hostPath",
 
+		"certs=null,csi.inline.paths={/}":                           "--reset-then-reuse-values",
+		"csi.grants[1].namespace=a,csi.grants[1].level=read":        "path",
 		"underStores.x.uri=s3://b,underStores.x.options.write=back": "needs options.copies",
 		`config.worker\.durable_dir=/tmp/segments`:                  "set worker.storage",
 		"security.secret=s,security.certManager.enabled=true":       "not both",

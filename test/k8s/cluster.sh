@@ -141,7 +141,7 @@ control_plane() {
 	local token
 	token=$(openssl rand -hex 16)
 	echo "$token,admin,admin,system:masters" >$state/tokens
-	openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=kubernetes -addext "subjectAltName=IP:$node_ip" \
+	openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=kubernetes -addext "subjectAltName=IP:$node_ip,IP:${services%0/*}1" \
 		-keyout $state/key -out $state/crt 2>/dev/null
 	install -m 600 /dev/stdin "$KUBECONFIG" <<-END
 		apiVersion: v1

@@ -24,13 +24,17 @@ func TestCluster(t *testing.T) {
 	o.run("kubectl get nodes -o wide")
 	o.follow("Install")
 	// When the node shuts down, the kubelet stops pods of this priority after all others.
-	o.run("test $(" + kube + "get pods -l '!job-name' --no-headers -o custom-columns=:.spec.priority | sort -n | sed -n 1p) -ge 2000000000")
+	o.run("test $(" + kube + "get pods -l '!job-name,app.kubernetes.io/component!=certs' --no-headers -o custom-columns=:.spec.priority | sort -n | sed -n 1p) -ge 2000000000")
 	o.follow("Read an epoch")
 	o.wantEpoch("epoch")
 	o.run(millrace + "free /datasets")
+	o.follow("Make a token")
 	o.follow("Load, then train")
 	o.wantEpoch("train")
 	o.run("kubectl logs job/load")
+	o.wantNothingLeft()
+
+	o.refuseStrangers()
 	o.wantNothingLeft()
 
 	o.step("A reader gets its files from the worker of its node")
@@ -54,11 +58,13 @@ func TestCluster(t *testing.T) {
 	o.run(millrace + "ufs apply /uncached s3://datasets/images freshness=always verify=always endpoint=http://$MILLRACE_K8S_NODE:9000" +
 		" access_key_env=UFS_DATASETS_ACCESS_KEY secret_key_env=UFS_DATASETS_SECRET_KEY")
 	o.startReader("direct", uncached, "iflag=direct")
+	authority := o.ask(secret("authority", "ca.key") + " | sha256sum")
 	o.follow("Upgrade")
 	o.wantUpgraded()
 	o.wantReading("reader", "direct")
 	o.writeCheckpoint()
 
+	o.renewCertificate()
 	o.upgradeMounter()
 	o.wantReading("reader", "direct")
 
@@ -80,8 +86,12 @@ func TestCluster(t *testing.T) {
 
 	o.step("Uninstall, keeping the masters' claims")
 	o.run("helm -n millrace uninstall millrace --wait --cascade foreground")
+	o.run("test '" + authority + "' = \"$(" + secret("authority", "ca.key") + " | sha256sum)\"")
+	o.closeOpenRelease()
+	o.replaceAuthority()
+	o.run("helm -n millrace uninstall millrace --wait --cascade foreground", kube+"delete secret millrace-metrics-tls")
 	o.follow("Make certificates")
-	o.step("Install with TLS and a StatefulSet of workers, and upgrade that")
+	o.step("Install with certificates of our own and a StatefulSet of workers, and upgrade that")
 	const values = " millrace etc/helm -f values.yaml -f values-results.yaml -f values-stateful.yaml -f values-secure.yaml" +
 		" --set worker.resources.requests.cpu=250m --wait=legacy"
 	o.run("helm -n millrace install"+values, millrace+"access ls | grep training")
@@ -98,11 +108,8 @@ func TestCluster(t *testing.T) {
 // stopAndUpgrade has the mounter look like one of a release, whose pods have no protocol number.
 func (o *operator) stopAndUpgrade() {
 	o.step("An upgrade to another protocol number is refused beside an old mounter, and works after a stop")
-	const upgrade = "helm -n millrace upgrade millrace etc/helm --reuse-values --wait=legacy"
 	o.run(millrace+"load /datasets", kube+"label pod"+component+"mounter millrace/protocol-")
-	if out, err := o.try(upgrade); err == nil || !strings.Contains(out, "speaks protocol 1") {
-		o.t.Fatalf("the upgrade is not refused: %s", out)
-	}
+	o.refused(upgrade, "speaks protocol 1")
 	o.follow("Stop the cluster")
 	o.run(upgrade, millrace+"status --wait 2m", millrace+"du --cached /datasets | grep 100")
 }
@@ -114,7 +121,7 @@ func (o *operator) upgradeMounter() {
 		`(until [ -e /dev/shm/go ]; do sleep 1; done; cmp - "$f" <&3 && touch /dev/shm/ok) >/dev/null 2>&1 &'`)
 	for _, memory := range []string{"200Mi", "201Mi"} {
 		old := o.ask(kube + "get pod -o name" + component + "mounter")
-		o.run("helm -n millrace upgrade millrace etc/helm --reuse-values --wait=legacy --set node.liveUpgrade=true"+
+		o.run(upgrade+" --set node.liveUpgrade=true"+
 			" --set node.mounterResources.requests.cpu=10m --set node.mounterResources.requests.memory="+memory,
 			kube+"wait --for delete --timeout 3m "+old, kube+"logs daemonset/millrace-mounter | grep 'took the mount over'")
 	}

@@ -56,6 +56,7 @@ func newOperator(t *testing.T) *operator {
 	// The node shares this machine's disk, of which less than the default share may be free.
 	values := strings.Replace(o.blocks["values.yaml"], "millrace-cache}", "millrace-cache, options: {free_share: 0.01}}", 1)
 	write(t, o.dir+"/values.yaml", []byte(values+
+		"    - {namespace: default, level: read, path: /uncached}\n    - {namespace: other, level: write, path: /teams/other}\n"+
 		"master: {antiAffinity: preferred}\ncontroller: {provisionerImage: 'registry.example.com/pause:1'}\n"))
 	o.startBuckets(node + ":9000")
 	o.apply(`{apiVersion: storage.k8s.io/v1, kind: StorageClass, provisioner: kubernetes.io/no-provisioner,

@@ -127,6 +127,9 @@ func (a *Authorizer) identify(ctx context.Context) (*Caller, error) {
 		c.Anonymous, c.Rights, c.ranSudo = true, c.User.Rights(), a.security.RanSudo(c.User.Account)
 		return c, c.User.Admit()
 	}
+	if c.Scope != "" {
+		c.Rights = c.Rights.Within(c.Scope)
+	}
 	c.Rights.Account, c.Maker = c.Account, nil
 	return c, nil
 }

@@ -36,11 +36,11 @@ labels: {{- include "millrace.labels" . | nindent 2 }}
 {{- end }}
 {{- end }}
 
-{{/* The mode of security; empty if it is off. */}}
+{{/* The mode of security; empty if it is off. YAML reads a bare off as false. */}}
 {{- define "millrace.security" -}}
 {{- with .Values.security }}
 {{- if and .secret .certManager.enabled }}{{ fail "set security.secret or security.certManager.enabled, not both" }}{{ end }}
-{{- if or .secret .certManager.enabled }}{{ .mode }}{{ end }}
+{{- if not (has .mode (list "off" false)) }}{{ .mode | default "required" }}{{ end }}
 {{- end }}
 {{- end }}
 

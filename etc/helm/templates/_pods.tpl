@@ -19,7 +19,7 @@ metadata:
 spec:
   {{- /* Links would set variables that begin with MILLRACE_. */}}
   enableServiceLinks: false
-  automountServiceAccountToken: {{ eq (index . 1) "controller" }}
+  automountServiceAccountToken: {{ has (index . 1) (list "controller" "certs") }}
   {{- $class := ternary "system-node-critical" (include "millrace.globalName" $) (has (index . 1) (list "master" "worker" "gateway")) }}
   priorityClassName: {{ coalesce $v.priorityClassName $.Values.priority.className $class }}
   imagePullSecrets: {{ toJson $.Values.image.pullSecrets }}

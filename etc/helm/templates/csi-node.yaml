@@ -6,7 +6,7 @@ kind: CSIDriver
 metadata: {name: {{ $csi.driverName }}}
 spec:
   attachRequired: false
-  podInfoOnMount: true # which tells inline volumes from others
+  podInfoOnMount: true # the pod's namespace, and whether a volume is inline
   fsGroupPolicy: None # or the kubelet would walk through the whole bucket
   volumeLifecycleModes: [Persistent, Ephemeral]
 ---
@@ -32,6 +32,9 @@ spec:
             - --inline-writable={{ $csi.inline.writable }}
             {{- range $csi.inline.paths }}
             - {{ print "--inline-path=" . | quote }}
+            {{- end }}
+            {{- range $csi.grants }}
+            - {{ print "--grant=" (include "millrace.text" .namespace) ":" .level ":" .path | quote }}
             {{- end }}
           {{- include "millrace.container" (list $ .Values.node) | nindent 10 }}
           {{- include "millrace.probes" 7782 | nindent 10 }}

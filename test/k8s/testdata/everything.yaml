@@ -29,7 +29,8 @@ worker:
 gateway: {credentialsSecret: s3-clients, updateStrategy: RollingUpdate}
 csi:
   kubeletDir: /var/lib/k0s/kubelet
-  inline: {paths: []}
+  inline: {paths: [/public]}
+  grants: [{namespace: 2026, level: write, path: "/with space: 100%"}]
   storageClasses:
     images: {path: /datasets/images, shared: true, mountOptions: [uid=1000]}
 security: {certManager: {enabled: true}}

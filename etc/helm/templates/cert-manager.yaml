@@ -1,4 +1,4 @@
-{{- if .Values.security.certManager.enabled }}
+{{- if and .Values.security.certManager.enabled (include "millrace.security" .) }}
 {{- $name := include "millrace.name" . }}
 {{- $issuer := .Values.security.certManager.issuerRef }}
 {{- if not $issuer }}
