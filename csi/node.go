@@ -7,6 +7,7 @@ import (
 
 	spec "github.com/container-storage-interface/spec/lib/go/csi"
 
+	"millrace/client"
 	"millrace/csi/mounter"
 	"millrace/internal/errs"
 )
@@ -16,6 +17,7 @@ type Node struct {
 	spec.UnimplementedNodeServer
 	ID      string // the name of the node
 	Grants  Grants
+	Client  *client.Client
 	Mounter *mounter.Client
 }
 
@@ -47,7 +49,7 @@ func (n *Node) NodePublishVolume(ctx context.Context, r *spec.NodePublishVolumeR
 		return nil, err
 	}
 	if attributes[keyInline] == "true" || strings.HasPrefix(r.GetVolumeId(), sharedPrefix) {
-		granted, err := n.Grants.check(attributes[keyNamespace], dir)
+		granted, err := n.Grants.check(ctx, n.Client, attributes[keyNamespace], dir)
 		if err != nil {
 			return nil, err
 		}

@@ -48,14 +48,14 @@ func (n *node) startCSI(ctx context.Context, p CSIPlan) error {
 		return err
 	}
 	plugin := &csi.Plugin{Name: p.Name, Version: n.deps.Version, Log: n.log.With("role", "csi")}
+	c, err := n.dialCSI(ctx, "csi plugin", through)
+	if err != nil {
+		return err
+	}
 	if p.NodeID != "" {
-		plugin.Node = &csi.Node{ID: p.NodeID, Grants: p.Grants, Mounter: mounter.NewClient(p.MounterSocket)}
+		plugin.Node = &csi.Node{ID: p.NodeID, Grants: p.Grants, Client: c, Mounter: mounter.NewClient(p.MounterSocket)}
 	}
 	if p.Controller {
-		c, err := n.dialCSI(ctx, "csi controller", through)
-		if err != nil {
-			return err
-		}
 		plugin.Controller = &csi.Controller{Client: c}
 	}
 	if err := n.serveSocket(ctx, "the CSI plugin", p.Socket, "--socket", plugin.Serve); err != nil {

@@ -66,7 +66,7 @@ func newMountCommand(a *app) *cobra.Command {
 	f.BoolVar(&unlessMounted, "unless-mounted", false, "with --background: succeed if the same path of the same cluster is already mounted there")
 	f.BoolVar(&takeOver, "take-over", false, "continue the mount of another process, as the CSI mounter does")
 	f.Lookup("take-over").Hidden = true
-	f.BoolVar(&scoped, "scoped", false, "use no grant outside of --path, as the mounts of CSI volumes do")
+	f.BoolVar(&scoped, "scoped", false, "make no symbolic link that the cluster would follow out of --path, as in CSI volumes")
 	f.Lookup("scoped").Hidden = true
 	f.String("data-dir", "", "`DIR` for lock files, addresses and logs")
 	f.String("http-listen", "", "`HOST:PORT` of /metrics, /healthz, /readyz and /debug/pprof")

@@ -72,6 +72,8 @@ type Rights struct {
 	Grants []Grant
 	// Account, if not nil, is limited by file modes as well.
 	Account *Account `json:"-"`
+	// Scope, if set, is the path that the holder's symbolic links may not leave.
+	Scope string `json:"-"`
 }
 
 // All returns the rights of somebody who may do everything.
@@ -91,23 +93,6 @@ func (r Rights) May(l Level, p string) bool {
 // MaySomewhere reports whether there is a path at which May is true.
 func (r Rights) MaySomewhere(l Level) bool {
 	return slices.ContainsFunc(r.Grants, func(g Grant) bool { return g.Level >= l })
-}
-
-// Within returns what is left of the rights at and below a path.
-func (r Rights) Within(dir string) Rights {
-	all, whole := r.Grants, Grant{Path: dir}
-	r.Grants = nil
-	for _, g := range all {
-		if covers(g.Path, dir) {
-			whole.Level = max(whole.Level, g.Level)
-		} else if covers(dir, g.Path) {
-			r.Grants = append(r.Grants, g)
-		}
-	}
-	if whole.Level > 0 {
-		r.Grants = append(r.Grants, whole)
-	}
-	return r
 }
 
 // Sees reports whether a name may be shown: it may be read, or is a directory on the way

@@ -22,18 +22,20 @@ func TestRights(t *testing.T) {
 	}
 }
 
-func TestWithin(t *testing.T) {
-	r := Rights{Grants: []Grant{{Load, "/"}, {Read, "/d"}, {Write, "/d/a/w"}, {Admin, "/d/ab"}}}
-	for p, want := range map[string]Level{"/": 0, "/d": 0, "/d/ab": 0, "/d/a": Load, "/d/a/x": Load, "/d/a/w/x": Write} {
-		for l := Read; l <= Admin; l++ {
-			if may := r.Within("/d/a").May(l, p); may != (l <= want) {
-				t.Errorf("%v %q: %v", l, p, may)
-			}
-		}
-	}
-	for _, dir := range []string{"/e", "/d/../e", ""} {
-		if left := (Rights{Grants: []Grant{{Write, "/d"}}}).Within(dir); len(left.Grants) > 0 {
-			t.Errorf("within %q: %v", dir, left)
+func TestLinksStayInTheirScope(t *testing.T) {
+	for _, c := range []struct {
+		scope, to string
+		want      bool
+	}{
+		{"/store/a", "d/f", true},
+		{"/store/a", "../b", false},
+		{"/store/a", "/etc", false},
+		{"/store", "../b", true},
+		{"", "../b", true},
+	} {
+		r := Rights{Grants: []Grant{{Write, "/"}}, Scope: c.scope}
+		if err := r.Authorize(Change{Op: Symlink, Path: "/store/a/link", To: c.to, Root: "/store"}); (err == nil) != c.want {
+			t.Errorf("%+v: %v", c, err)
 		}
 	}
 }

@@ -51,7 +51,9 @@ func (r Rights) Authorize(c Change) error {
 	case Symlink:
 		reach := path.Dir(c.Path)
 		if LeadsAnywhere(c.To) {
-			reach = path.Join("/", c.Root)
+			if reach = path.Join("/", c.Root); r.Scope != "" && !covers(r.Scope, reach) {
+				return errs.E(errs.Permission, "", "", fmt.Errorf("a link to %q could lead out of the volume %s", c.To, r.Scope))
+			}
 		}
 		if !r.May(Write, reach) {
 			return errs.E(errs.Permission, "", "", fmt.Errorf("a link to %q could lead anywhere in %s, which %s may not write", c.To, reach, r.Name))

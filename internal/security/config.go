@@ -58,7 +58,7 @@ type Config struct {
 	ReadUIDs []int `toml:"read_uids"`
 	// SudoUID is the user who has started a private server through sudo; 0 if there is none.
 	SudoUID int `toml:"-"`
-	// Scope, if set, is the path outside of which this process gives up its grants.
+	// Scope, if set, is the path that the symbolic links of this process may not leave; see access.Rights.
 	Scope string `toml:"-"`
 	// IgnoreModes, on the masters, lets commands, SDKs and gateways use files whatever their
 	// modes and owners are. Only mounts then check these.

@@ -95,12 +95,14 @@ func TestRefusals(t *testing.T) {
 	for _, p := range []string{"/", "/database", "/data/../other"} {
 		n.wantCode("inline "+p, n.publish(attribute("csi.storage.k8s.io/ephemeral", "true"), attribute("path", p)), codes.PermissionDenied)
 	}
-	n.put("store/team:s/f", "theirs")
+	n.put("store/team:s/sub/f", "theirs")
+	n.must(os.Symlink("../team:s", n.path("store/data/out")))
 	for _, way := range []change{attribute("csi.storage.k8s.io/ephemeral", "true"), func(r *spec.NodePublishVolumeRequest) { r.VolumeId = "shared:pvc" }} {
 		for _, namespace := range []string{"", "other", "tea"} {
 			n.wantCode("the namespace "+namespace, n.publish(way, inNamespace(namespace), attribute("path", "/team:s")), codes.PermissionDenied)
 		}
-		n.must(n.publish(way, inNamespace("team"), attribute("path", "/team:s")))
+		n.wantCode("through a link", n.publish(way, attribute("path", "/data/out/sub")), codes.PermissionDenied)
+		n.must(n.publish(way, inNamespace("team"), attribute("path", "/team:s/sub")))
 		n.must(n.has("pods/v/f", "theirs"))
 		if err := os.Remove(n.path("pods/v/f")); !errors.Is(err, unix.EROFS) {
 			t.Errorf("a removal with a grant for reading got %v", err)

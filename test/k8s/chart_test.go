@@ -132,6 +132,8 @@ func TestDefaults(t *testing.T) {
 		{"-s templates/master.yaml --set security.mode=null", `MILLRACE_SECURITY_MODE, value: "required"`, 1},
 		{"-s templates/master.yaml --set security.mode=false", `MILLRACE_SECURITY_MODE, value: "off"`, 1}, // a bare off
 		{"--set security.mode=off,security.certManager.enabled=true", "-tls", 0},
+		{"-f values-monitoring.yaml", "metrics-tls, key: tls.", 2},
+		{"-f values-monitoring.yaml -f values-secure.yaml", "metrics-tls, key: client.", 2},
 		{"", "args: [csi, certs", 1},
 		{"--set security.mode=off", "args: [csi, certs", 0},
 		{"-f values-secure.yaml", "args: [csi, certs", 0},

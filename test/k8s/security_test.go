@@ -19,7 +19,7 @@ func (o *operator) refused(script, words string) {
 	o.t.Helper()
 	out, err := o.try(script)
 	if err == nil || !strings.Contains(out, words) {
-		o.t.Fatalf("%s: got %v, want a refusal with %q\n%s", script, err, words, out)
+		o.t.Errorf("%s: got %v, want a refusal with %q\n%s", script, err, words, out)
 	}
 	fmt.Printf("$ %s\nrefused: %s\n", script, out)
 }
@@ -57,7 +57,7 @@ func (o *operator) refuseStrangers() {
 	o.until(in + "true")
 	const masters = " --masters millrace-master.millrace:7760"
 	for _, command := range []string{"ls /datasets", "cat '/datasets/images/class 0/0.jpg'", "mkdir /datasets/new", "ufs rm /datasets"} {
-		o.refused(in+"millrace "+command+masters, "TLS")
+		o.refused(in+"millrace "+command+masters, "security is required")
 	}
 	worker := o.ask(kube + "get pod -o jsonpath={..podIP}" + component + "worker")
 	for _, url := range []string{
@@ -71,14 +71,14 @@ func (o *operator) refuseStrangers() {
 	o.refused(kube+"auth can-i get secret/s3-keys --as system:serviceaccount:millrace:millrace-certs", "no")
 
 	o.step("With a grant they are admitted, and a link does not lead out of it")
-	o.run(millrace+"ufs add /teams native: copies=1", millrace+"mkdir /teams/other", millrace+"mkdir /teams/rival",
+	o.run(millrace+"ufs apply /teams native: copies=1", millrace+"mkdir /teams/other", millrace+"mkdir /teams/rival",
 		"echo theirs | "+kube+"exec -i millrace-master-0 -- millrace put - /teams/rival/f")
 	in = o.startPod("writer", inline("/teams/other"))
 	o.until(in + "true")
 	o.run(in+"sh -c 'cd /data && echo ours >f && ln -s f near && ln -s ../rival far && grep ours near'", millrace+"cat /teams/other/near | grep ours")
-	o.refused(millrace+"cat /teams/other/far/f", "only mounts follow")
+	o.refused(millrace+"cat /teams/other/far/f", "far/f: not found")
 	o.startPod("follower", inline("/teams/other/far"))
-	o.wantNoMount("follower", "/teams/other/far")
+	o.wantNoMount("follower", "is a symbolic link")
 	o.run("kubectl -n other delete pods --all", millrace+"rm -r /teams/other /teams/rival", millrace+"ufs rm /teams")
 }
 
@@ -101,13 +101,16 @@ func (o *operator) renewCertificate() {
 func (o *operator) closeOpenRelease() {
 	o.step("An open release is closed in two steps")
 	o.run("helm -n millrace install millrace etc/helm -f values.yaml --set security.mode=off,master.minReadySeconds=0,worker.minReadySeconds=0 --wait")
-	stranger := "millrace ls /datasets --masters $(" + kube + "get service millrace-master -o jsonpath={.spec.clusterIP}):7760"
+	in := o.startPod("stranger", "emptyDir: {}")
+	o.until(in + "true")
+	stranger := in + "millrace ls /datasets --masters millrace-master.millrace:7760"
 	o.run(stranger)
 	o.refused("helm -n millrace upgrade millrace etc/helm -f values.yaml", "keep it open with security.mode=off")
 	o.run(upgrade + " --set security.mode=permissive")
 	o.refused(upgrade+" --set security.mode=required", "restart the mounters and gateways")
 	o.run(kube+"delete pods -l 'app.kubernetes.io/component in (mounter,gateway)'", upgrade+" --set security.mode=required")
-	o.refused(stranger, "TLS")
+	o.refused(stranger, "security is required")
+	o.run("kubectl delete namespace other --wait=false")
 }
 
 func (o *operator) replaceAuthority() {

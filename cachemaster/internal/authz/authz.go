@@ -127,10 +127,7 @@ func (a *Authorizer) identify(ctx context.Context) (*Caller, error) {
 		c.Anonymous, c.Rights, c.ranSudo = true, c.User.Rights(), a.security.RanSudo(c.User.Account)
 		return c, c.User.Admit()
 	}
-	if c.Scope != "" {
-		c.Rights = c.Rights.Within(c.Scope)
-	}
-	c.Rights.Account, c.Maker = c.Account, nil
+	c.Rights.Account, c.Rights.Scope, c.Maker = c.Account, c.Scope, nil
 	return c, nil
 }
 

@@ -15,7 +15,7 @@ spec:
       relabelings:
         - {sourceLabels: [__meta_kubernetes_pod_node_name], targetLabel: node}
       {{- if include "millrace.security" . }}
-      {{- $file := ternary "tls" "client" .Values.security.certManager.enabled }}
+      {{- $file := ternary "tls" "client" (empty .Values.security.secret) }}
       scheme: https
       tlsConfig:
         serverName: localhost # which the certificates of all roles have

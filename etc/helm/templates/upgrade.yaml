@@ -19,7 +19,7 @@ Without a cluster, as in `helm template`, lookup finds nothing.
   {{- if and $ours (not (has (dig "status" "phase" "" .) (list "Succeeded" "Failed"))) -}}
     {{- $theirProtocol := get $labels "millrace/protocol" | default "1" -}}
     {{- $theirMode := "off" -}}
-    {{- range (first .spec.containers).env }}{{ if eq .name "MILLRACE_SECURITY_MODE" }}{{ $theirMode = .value }}{{ end }}{{ end -}}
+    {{- range .spec.containers }}{{ range .env }}{{ if eq .name "MILLRACE_SECURITY_MODE" }}{{ $theirMode = .value }}{{ end }}{{ end }}{{ end -}}
     {{- $closes := and (eq $theirMode "off") (eq $mode "required") -}}
     {{- $ways := ternary " This release is open to every pod, and the upgrade closes it: give namespaces their paths by csi.grants, or keep it open with security.mode=off and csi.inline.paths={/}." "" $closes -}}
     {{- if ne $theirProtocol $protocol -}}
