@@ -1,6 +1,7 @@
 package main
 
 import (
+	"net"
 	"path/filepath"
 
 	"github.com/spf13/cobra"
@@ -74,6 +75,7 @@ func newCSICertsCommand(a *app) *cobra.Command {
 				return err
 			}
 			k.Release, k.Namespace, k.Log = args[0], args[1], a.logger(s)
+			k.Server = net.JoinHostPort(a.environ.Get("KUBERNETES_SERVICE_HOST"), a.environ.Get("KUBERNETES_SERVICE_PORT"))
 			return k.Run(cmd.Context())
 		},
 	}

@@ -33,6 +33,7 @@ const (
 
 // Keeper makes and renews the certificates of one release.
 type Keeper struct {
+	Server        string // HOST:PORT of the Kubernetes API
 	Release       string // begins the names of its Secrets and Services
 	Namespace     string
 	ClusterDomain string
@@ -41,7 +42,7 @@ type Keeper struct {
 
 // Run keeps the Secrets valid until ctx ends or something fails. It must run in a pod.
 func (k *Keeper) Run(ctx context.Context) error {
-	api, err := inCluster(k.Namespace)
+	api, err := inCluster(k.Server, k.Namespace)
 	for err == nil {
 		if err = k.keep(ctx, api); err == nil {
 			err = wait.For(ctx, interval)

@@ -8,7 +8,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
-	"net"
 	"net/http"
 	"os"
 	"time"
@@ -32,14 +31,13 @@ type secrets struct {
 }
 
 // inCluster uses the service account of this pod.
-func inCluster(namespace string) (*secrets, error) {
+func inCluster(server, namespace string) (*secrets, error) {
 	authority, err := os.ReadFile(accountDir + "ca.crt")
 	if err != nil {
 		return nil, errs.E(errs.Invalid, "find the Kubernetes API", "", err).WithHint("this command runs in a pod of the Helm chart")
 	}
 	roots := x509.NewCertPool()
 	roots.AppendCertsFromPEM(authority)
-	server := net.JoinHostPort(os.Getenv("KUBERNETES_SERVICE_HOST"), os.Getenv("KUBERNETES_SERVICE_PORT"))
 	return &secrets{
 		url:  "https://" + server + "/api/v1/namespaces/" + namespace + "/secrets/",
 		http: http.Client{Timeout: callTimeout, Transport: &http.Transport{TLSClientConfig: &tls.Config{RootCAs: roots}}},
