@@ -82,9 +82,8 @@ func (k *Keeper) keep(ctx context.Context, api *secrets) (err error) {
 		if err := authority.Issue(out, id.Role, id.Name, security.HostLife, service, short, short+".svc", short+".svc."+k.ClusterDomain); err != nil {
 			return err
 		}
-		certificate, err1 := os.ReadFile(filepath.Join(out, string(id.Role)+".crt"))
-		key, err2 := os.ReadFile(filepath.Join(out, string(id.Role)+".key"))
-		if err := errors.Join(err1, err2); err != nil {
+		certificate, key, err := readPair(filepath.Join(out, string(id.Role)))
+		if err != nil {
 			return err
 		}
 		if err := api.put(ctx, service+"-tls", files{security.AuthorityFile: trusted, certificateKey: certificate, privateKey: key}); err != nil {
@@ -102,8 +101,8 @@ func (k *Keeper) authority(ctx context.Context, api *secrets, dir string) (_ *se
 	if err != nil {
 		return nil, nil, err
 	}
-	certificate, key := filepath.Join(dir, security.AuthorityFile), filepath.Join(dir, security.AuthorityKeyFile)
 	if stored != nil {
+		certificate, key := filepath.Join(dir, security.AuthorityFile), filepath.Join(dir, security.AuthorityKeyFile)
 		trusted = stored[security.AuthorityFile]
 		if err := errors.Join(os.WriteFile(certificate, trusted, 0o600), os.WriteFile(key, stored[security.AuthorityKeyFile], 0o600)); err != nil {
 			return nil, nil, err
@@ -118,11 +117,18 @@ func (k *Keeper) authority(ctx context.Context, api *secrets, dir string) (_ *se
 	if err != nil {
 		return nil, nil, err
 	}
-	trusted, err1 := os.ReadFile(certificate)
-	secret, err2 := os.ReadFile(key)
-	if err := errors.Join(err1, err2); err != nil {
+	trusted, key, err := readPair(filepath.Join(dir, "ca"))
+	if err != nil {
 		return nil, nil, err
 	}
 	k.Log.InfoContext(ctx, "making a certificate authority", "secret", name)
-	return a, trusted, api.put(ctx, name, files{security.AuthorityFile: trusted, security.AuthorityKeyFile: secret})
+	return a, trusted, api.put(ctx, name, files{security.AuthorityFile: trusted, security.AuthorityKeyFile: key})
+}
+
+// readPair reads base.crt and base.key, as an authority writes them.
+func readPair(base string) (certificate, key []byte, err error) {
+	if certificate, err = os.ReadFile(base + ".crt"); err == nil {
+		key, err = os.ReadFile(base + ".key")
+	}
+	return certificate, key, err
 }

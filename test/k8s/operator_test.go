@@ -23,6 +23,7 @@ import (
 	"millrace/internal/child"
 	"millrace/internal/must"
 	"millrace/internal/testenv"
+	"millrace/test/harness"
 )
 
 const (
@@ -135,15 +136,14 @@ func (o *operator) follow(name string) {
 
 func (o *operator) until(script string) {
 	o.t.Helper()
-	for end := time.Now().Add(waitTimeout); ; time.Sleep(time.Second) {
-		out, err := o.try(script)
-		if err == nil {
-			return
+	ctx, cancel := context.WithTimeout(o.t.Context(), waitTimeout)
+	defer cancel()
+	must.OK(o.t, harness.Until(ctx, func() error {
+		if out, err := o.try(script); err != nil {
+			return fmt.Errorf("waited in vain for %s: %w: %s", script, err, out)
 		}
-		if time.Now().After(end) {
-			o.t.Fatalf("waited in vain for %s: %s", script, out)
-		}
-	}
+		return nil
+	}))
 }
 
 func (o *operator) apply(manifest string) {
