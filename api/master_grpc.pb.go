@@ -41,7 +41,8 @@ type NamespaceServiceClient interface {
 	Locate(ctx context.Context, in *LocateRequest, opts ...grpc.CallOption) (*LocateReply, error)
 	// Usage sums what is at and below a path.
 	Usage(ctx context.Context, in *UsageRequest, opts ...grpc.CallOption) (*UsageReply, error)
-	// Free drops the cached pages at and below a path from every live worker.
+	// Free drops the cached pages at and below a path from every live worker. For a caller who may
+	// not change the rules there, it keeps what is pinned, and then fails with Permission.
 	Free(ctx context.Context, in *FreeRequest, opts ...grpc.CallOption) (*FreeReply, error)
 	// Expire ends the lifetime of the leader's cached metadata of a path. It asks no
 	// under-store, and posts no invalidation.
@@ -150,7 +151,8 @@ type NamespaceServiceServer interface {
 	Locate(context.Context, *LocateRequest) (*LocateReply, error)
 	// Usage sums what is at and below a path.
 	Usage(context.Context, *UsageRequest) (*UsageReply, error)
-	// Free drops the cached pages at and below a path from every live worker.
+	// Free drops the cached pages at and below a path from every live worker. For a caller who may
+	// not change the rules there, it keeps what is pinned, and then fails with Permission.
 	Free(context.Context, *FreeRequest) (*FreeReply, error)
 	// Expire ends the lifetime of the leader's cached metadata of a path. It asks no
 	// under-store, and posts no invalidation.

@@ -626,6 +626,7 @@ type DropRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	MountId       uint64                 `protobuf:"varint,1,opt,name=mount_id,json=mountId,proto3" json:"mount_id,omitempty"` // 0: every mount that was removed
 	Path          []byte                 `protobuf:"bytes,2,opt,name=path,proto3" json:"path,omitempty"`                       // below the mount; empty: all of it
+	KeepPinned    bool                   `protobuf:"varint,3,opt,name=keep_pinned,json=keepPinned,proto3" json:"keep_pinned,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -674,10 +675,18 @@ func (x *DropRequest) GetPath() []byte {
 	return nil
 }
 
+func (x *DropRequest) GetKeepPinned() bool {
+	if x != nil {
+		return x.KeepPinned
+	}
+	return false
+}
+
 type DropReply struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Bytes         int64                  `protobuf:"varint,1,opt,name=bytes,proto3" json:"bytes,omitempty"`
 	Files         int64                  `protobuf:"varint,2,opt,name=files,proto3" json:"files,omitempty"`
+	KeptBytes     int64                  `protobuf:"varint,3,opt,name=kept_bytes,json=keptBytes,proto3" json:"kept_bytes,omitempty"` // because of keep_pinned
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -722,6 +731,13 @@ func (x *DropReply) GetBytes() int64 {
 func (x *DropReply) GetFiles() int64 {
 	if x != nil {
 		return x.Files
+	}
+	return 0
+}
+
+func (x *DropReply) GetKeptBytes() int64 {
+	if x != nil {
+		return x.KeptBytes
 	}
 	return 0
 }
@@ -1958,13 +1974,17 @@ const file_worker_proto_rawDesc = "" +
 	"\x04path\x18\x02 \x01(\fR\x04path\x12\x14\n" +
 	"\x05bytes\x18\x03 \x01(\x03R\x05bytes\x12\x17\n" +
 	"\afile_id\x18\x04 \x01(\fR\x06fileId\x12\x16\n" +
-	"\x06length\x18\x05 \x01(\x03R\x06length\"<\n" +
+	"\x06length\x18\x05 \x01(\x03R\x06length\"]\n" +
 	"\vDropRequest\x12\x19\n" +
 	"\bmount_id\x18\x01 \x01(\x04R\amountId\x12\x12\n" +
-	"\x04path\x18\x02 \x01(\fR\x04path\"7\n" +
+	"\x04path\x18\x02 \x01(\fR\x04path\x12\x1f\n" +
+	"\vkeep_pinned\x18\x03 \x01(\bR\n" +
+	"keepPinned\"V\n" +
 	"\tDropReply\x12\x14\n" +
 	"\x05bytes\x18\x01 \x01(\x03R\x05bytes\x12\x14\n" +
-	"\x05files\x18\x02 \x01(\x03R\x05files\"*\n" +
+	"\x05files\x18\x02 \x01(\x03R\x05files\x12\x1d\n" +
+	"\n" +
+	"kept_bytes\x18\x03 \x01(\x03R\tkeptBytes\"*\n" +
 	"\rCachedRequest\x12\x19\n" +
 	"\bfile_ids\x18\x01 \x03(\fR\afileIds\"T\n" +
 	"\n" +

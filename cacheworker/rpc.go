@@ -10,6 +10,7 @@ import (
 	"millrace/block"
 	"millrace/cacheworker/internal/fetch"
 	"millrace/internal/errs"
+	"millrace/tier"
 )
 
 // rpc answers the masters. It is what the worker's gRPC server serves.
@@ -29,12 +30,13 @@ func (s rpc) Drop(ctx context.Context, in *api.DropRequest) (*api.DropReply, err
 		ctx = context.WithoutCancel(ctx)
 	}
 	for _, id := range mounts {
-		files, bytes, err := s.w.tier.DropContext(ctx, id, string(in.GetPath()))
+		d, err := s.w.tier.DropContext(ctx, tier.Place{MountID: id, Path: string(in.GetPath())}, in.GetKeepPinned())
 		if err != nil {
 			return nil, errs.Wrap(err, "drop", string(in.GetPath()))
 		}
-		out.Files += int64(files)
-		out.Bytes += bytes
+		out.Files += int64(d.Files)
+		out.Bytes += d.Bytes
+		out.KeptBytes += d.Kept
 	}
 	return out, nil
 }

@@ -374,6 +374,9 @@ func (c *Client) UsageWith(ctx context.Context, p string, o UsageOptions) (Usage
 
 // Free drops the cached pages at and below a path from every live worker. It takes as long as
 // they make progress, and stops when ctx ends. It is not repeated when its outcome is unknown.
+//
+// Only an administrator of the path drops pinned data. For others, Free drops the rest and
+// returns ErrPermission if there is any.
 func (c *Client) Free(ctx context.Context, p string) (Freed, error) {
 	p, err := clean("free", p)
 	if err != nil {

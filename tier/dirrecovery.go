@@ -80,7 +80,7 @@ func (s *Store) recoverFailed(i int) error {
 	s.dirsMu.Lock()
 	s.dirs[i] = d
 	if !s.anyFailed() {
-		s.missed = missedDrops{}
+		s.missed, s.missedUnpinned = missedDrops{}, missedDrops{}
 	}
 	s.dirsMu.Unlock()
 	d.shrink()
@@ -185,7 +185,7 @@ func (s *Store) adoptPart(p *part) bool {
 	// A drop comes before, and is known, or after, and finds the part.
 	s.dirsMu.RLock()
 	defer s.dirsMu.RUnlock()
-	if s.missed.has(p) {
+	if s.missed.has(p) || s.missedUnpinned.has(p) && !s.isPinned(p) {
 		return false
 	}
 	sh := s.shardOf(p.id)
@@ -221,16 +221,20 @@ func (s *Store) anyFailed() bool {
 }
 
 // noteDrop remembers a drop if there is a directory that misses it.
-func (s *Store) noteDrop(d Place) {
+func (s *Store) noteDrop(d Place, keepPinned bool) {
 	s.dirsMu.Lock()
 	defer s.dirsMu.Unlock()
+	m := &s.missed
+	if keepPinned {
+		m = &s.missedUnpinned
+	}
 	switch {
 	case !s.anyFailed():
-	case slices.Contains(s.missed.list, d):
-	case len(s.missed.list) == maxMissed:
-		s.missed.all = true
+	case slices.Contains(m.list, d):
+	case len(m.list) == maxMissed:
+		m.all = true
 	default:
-		s.missed.list = append(s.missed.list, d)
+		m.list = append(m.list, d)
 	}
 }
 

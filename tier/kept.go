@@ -27,6 +27,9 @@ func (s *Store) Pins(f File) bool {
 	return z != nil && z.Pinned
 }
 
+// isPinned reports whether the current rules want p kept.
+func (s *Store) isPinned(p *part) bool { return s.rules.now().zoneOf(p).pins(p) }
+
 // pins reports whether the zone, which may be nil, wants p kept.
 func (z *zone) pins(p *part) bool {
 	return z != nil && z.Pinned && p.state.Load()&(unitReplica|unitSuperseded) == 0

@@ -37,13 +37,14 @@ type Store struct {
 
 	overwrite func(f *openFile, data []byte, off int64) error // tests wrap it
 
-	dirsMu   sync.RWMutex
-	dirs     []*dir           // fastest medium first, those that failed as well; see current
-	numbers  [maxNumbers]bool // that are or were a directory's
-	byNumber [maxNumbers]*dir // each set before a part has its number
-	cluster  atomic.Pointer[string]
-	missed   missedDrops
-	aside    sync.Map // bytes that are set aside, by the root of their directory
+	dirsMu         sync.RWMutex
+	dirs           []*dir           // fastest medium first, those that failed as well; see current
+	numbers        [maxNumbers]bool // that are or were a directory's
+	byNumber       [maxNumbers]*dir // each set before a part has its number
+	cluster        atomic.Pointer[string]
+	missed         missedDrops
+	missedUnpinned missedDrops // the drops that keep pinned files
+	aside          sync.Map    // bytes that are set aside, by the root of their directory
 
 	opened         time.Time
 	candidateReads history // of files that may become optional replicas

@@ -16,30 +16,46 @@ import (
 // until they are closed. What a failed directory has is dropped when it comes
 // back. It returns what was dropped.
 func (s *Store) Drop(mountID uint64, path string) (files int, bytes int64, err error) {
-	return s.DropContext(context.Background(), mountID, path)
+	d, err := s.DropContext(context.Background(), Place{mountID, path}, false)
+	return d.Files, d.Bytes, err
+}
+
+// Dropped is the result of DropContext.
+type Dropped struct {
+	Files int
+	Bytes int64
+	Kept  int64 // bytes that stayed because they are pinned
 }
 
 // DropContext is Drop that stops when ctx ends. What it has dropped by then stays dropped.
-func (s *Store) DropContext(ctx context.Context, mountID uint64, path string) (files int, bytes int64, err error) {
+// With keepPinned it leaves the files that a rule pins.
+func (s *Store) DropContext(ctx context.Context, at Place, keepPinned bool) (d Dropped, err error) {
 	if s.closed.Load() {
-		return 0, 0, errClosed("drop", path)
+		return d, errClosed("drop", at.Path)
 	}
-	what, report := Place{mountID, path}, progress.Reporter(ctx)
-	s.noteDrop(what)
-	defer s.noteDrop(what) // for a directory that failed meanwhile
-	parts := s.paths.below(mountID, path)
+	report := progress.Reporter(ctx)
+	s.noteDrop(at, keepPinned)
+	defer s.noteDrop(at, keepPinned) // for a directory that failed meanwhile
+	parts := s.paths.below(at.MountID, at.Path)
 	report.Report(progress.Step{Found: int64(len(parts))})
 	for _, p := range parts {
 		if err := ctx.Err(); err != nil {
-			return files, bytes, errs.Wrap(err, "drop", path)
+			return d, errs.Wrap(err, "drop", at.Path)
+		}
+		if keepPinned && s.isPinned(p) {
+			p.mu.Lock()
+			d.Kept += p.ownedBytes()
+			p.mu.Unlock()
+			report.Report(progress.Step{Files: 1})
+			continue
 		}
 		n, dropped := s.dropPart(p)
 		if dropped {
-			files, bytes = files+1, bytes+n
+			d.Files, d.Bytes = d.Files+1, d.Bytes+n
 		}
 		report.Report(progress.Step{Files: 1, Bytes: n})
 	}
-	return files, bytes, nil
+	return d, nil
 }
 
 // dropPart drops p, or the part that has taken its place.

@@ -16,7 +16,11 @@ func newFreeCommand(a *app) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "free PATH...",
 		Short: "Evict the cached data under a path; the under-store is not changed",
-		Args:  cobra.MinimumNArgs(1),
+		Long: `Evict the cached data under a path. The under-store is not changed.
+
+Pinned data is evicted only for an administrator of the path. For others, free evicts the rest,
+and fails with the amount that stays.`,
+		Args: cobra.MinimumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return a.forEachPath(cmd, args, func(cl *client.Client, _ *failures, p string) error {
 				ctx, shown := a.tally(cmd.Context(), "free "+p)

@@ -80,6 +80,43 @@ func TestReaderKeepsToHisGrants(t *testing.T) {
 		})
 	}
 
+	t.Run("pins", func(t *testing.T) {
+		as := func(name, level, p string) *client.Client {
+			sdk, err := c.Client(t.Context(), func(cfg *client.Config) {
+				must.OK(t, cfg.Secure(user(t, name), slog.New(slog.DiscardHandler)))
+			})
+			must.OK(t, err)
+			t.Cleanup(func() { _ = sdk.Close() })
+			must.OK(t, admin.Grant(t.Context(), client.Grant{Name: name, Level: "load", Path: "/"}))
+			must.OK(t, admin.Grant(t.Context(), client.Grant{Name: name, Level: level, Path: p}))
+			return sdk
+		}
+		owner, other := as("owner", "admin", "/a"), as("other", "admin", "/b")
+		wantCached := func(want int64) {
+			t.Helper()
+			if u, err := admin.Usage(t.Context(), "/"); err != nil || u.CachedBytes != want {
+				t.Fatalf("%d bytes are cached, want %d: %v", u.CachedBytes, want, err)
+			}
+		}
+		must.OK(t, second(owner.Pin(t.Context(), "/a", "")))
+		c.run(t, "load", "/")
+		wantError(t, second(other.Unpin(t.Context(), "/a")), client.ErrPermission)
+		wantCached(3 * size)
+		for p, freed := range map[string]string{"/a/f": "0 B", "/a": "0 B", "/": "600 KiB"} {
+			_, err := other.Free(t.Context(), p)
+			if !errors.Is(err, client.ErrPermission) || !strings.Contains(err.Error(), "freed "+freed+", but 300 KiB are pinned") {
+				t.Errorf("free %s: %v", p, err)
+			}
+		}
+		must.OK(t, second(other.Free(t.Context(), "/f")))
+		wantCached(size)
+		for p, by := range map[string]*client.Client{"/a": owner, "/": admin} {
+			c.run(t, "load", "/a")
+			must.OK(t, second(by.Free(t.Context(), p)))
+			wantCached(0)
+		}
+	})
+
 	t.Run("mount", func(t *testing.T) {
 		testenv.Require(t, testenv.Mounts)
 		mount, err := c.AddMount()

@@ -244,11 +244,14 @@ func removesHost(c *Caller, r any) error {
 	return administers(c, r)
 }
 
-func setsRule(c *Caller, request any) error {
+func setsRule(c *Caller, r any) error { return c.CheckSetsRules(string(r.(aboutPath).GetPath())) }
+
+// CheckSetsRules returns errs.Permission unless the caller may change the rules at and below a path.
+func (c *Caller) CheckSetsRules(p string) error {
 	if c.ranSudo {
 		return nil
 	}
-	return atPath(access.Admin)(c, request)
+	return c.Rights.Check(access.Admin, p)
 }
 
 func usesTrees(c *Caller, _ any) error {

@@ -8,6 +8,7 @@ import (
 	"path"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"google.golang.org/grpc"
@@ -20,6 +21,7 @@ import (
 	"millrace/cachemaster/namespace"
 	"millrace/internal/access"
 	"millrace/internal/errs"
+	"millrace/internal/text"
 	"millrace/ufs"
 )
 
@@ -261,7 +263,8 @@ func (s *namespaceService) Expire(ctx context.Context, r *api.ExpireRequest) (*a
 
 // Free implements api.NamespaceServiceServer. It fails if a worker that may
 // be alive fails, since that may still have pages; what the others dropped
-// stays dropped.
+// stays dropped. Pinned data stays unless the caller could unpin it: the call then drops the
+// rest, and fails with errs.Permission.
 func (s *namespaceService) Free(ctx context.Context, r *api.FreeRequest) (*api.FreeReply, error) {
 	if err := s.Raft.Confirm(ctx); err != nil {
 		return nil, err
@@ -271,11 +274,15 @@ func (s *namespaceService) Free(ctx context.Context, r *api.FreeRequest) (*api.F
 		return nil, err
 	}
 	var sum members.Sum
+	var kept atomic.Int64
+	caller := authz.CallerOf(ctx)
+	keepPinned := caller.CheckSetsRules(p) != nil
 	err := s.Workers.EachPlace(ctx, s.Raft.State(), p, s.Members.Reachable(), func(ctx context.Context, c api.WorkerServiceClient, at namespace.Place) error {
 		d, err := members.RetryOnce(ctx, func() (*api.DropReply, error) {
-			return c.Drop(ctx, &api.DropRequest{MountId: at.Mount.ID, Path: []byte(at.Path)})
+			return c.Drop(ctx, &api.DropRequest{MountId: at.Mount.ID, Path: []byte(at.Path), KeepPinned: keepPinned})
 		})
 		sum.Add(d.GetFiles(), d.GetBytes())
+		kept.Add(d.GetKeptBytes())
 		return err
 	})
 	if err == nil && p == "/" { // all that is cached, also of what is not bound any more
@@ -288,6 +295,11 @@ func (s *namespaceService) Free(ctx context.Context, r *api.FreeRequest) (*api.F
 	s.Invalidations.PostTree(ctx, p)
 	reply := &api.FreeReply{}
 	reply.Files, reply.FreedBytes = sum.Get()
+	if n := kept.Load(); n > 0 {
+		return nil, errs.Errorf(errs.Permission, "freed %s, but %s are pinned, and %s may not administer %s",
+			text.Size(reply.GetFreedBytes()), text.Size(n), caller.Rights.Name, p).
+			WithHint("an administrator of a pinned path can free it; `millrace rules ls` shows the pins")
+	}
 	return reply, nil
 }
 

@@ -246,11 +246,10 @@ function askFree(path, refresh) {
     {},
     "All workers drop what they have cached of ",
     code(textOf(path)),
-    ", even if it is pinned. The files stay in the under-store.",
+    ". If you administer this path, that includes pinned data. The files stay in the under-store.",
   );
   ask("Free from the cache?", [about], "Free", async () => {
-    const freed = await post("/free", { path });
-    refresh();
+    const freed = await post("/free", { path }).finally(refresh);
     return `Freed ${bytes(freed.bytes)} of ${plural(freed.files, "file")}.`;
   });
 }
