@@ -627,6 +627,7 @@ type DropRequest struct {
 	MountId       uint64                 `protobuf:"varint,1,opt,name=mount_id,json=mountId,proto3" json:"mount_id,omitempty"` // 0: every mount that was removed
 	Path          []byte                 `protobuf:"bytes,2,opt,name=path,proto3" json:"path,omitempty"`                       // below the mount; empty: all of it
 	KeepPinned    bool                   `protobuf:"varint,3,opt,name=keep_pinned,json=keepPinned,proto3" json:"keep_pinned,omitempty"`
+	RulesVersion  uint64                 `protobuf:"varint,4,opt,name=rules_version,json=rulesVersion,proto3" json:"rules_version,omitempty"` // the least that says what is pinned
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -680,6 +681,13 @@ func (x *DropRequest) GetKeepPinned() bool {
 		return x.KeepPinned
 	}
 	return false
+}
+
+func (x *DropRequest) GetRulesVersion() uint64 {
+	if x != nil {
+		return x.RulesVersion
+	}
+	return 0
 }
 
 type DropReply struct {
@@ -1974,12 +1982,13 @@ const file_worker_proto_rawDesc = "" +
 	"\x04path\x18\x02 \x01(\fR\x04path\x12\x14\n" +
 	"\x05bytes\x18\x03 \x01(\x03R\x05bytes\x12\x17\n" +
 	"\afile_id\x18\x04 \x01(\fR\x06fileId\x12\x16\n" +
-	"\x06length\x18\x05 \x01(\x03R\x06length\"]\n" +
+	"\x06length\x18\x05 \x01(\x03R\x06length\"\x82\x01\n" +
 	"\vDropRequest\x12\x19\n" +
 	"\bmount_id\x18\x01 \x01(\x04R\amountId\x12\x12\n" +
 	"\x04path\x18\x02 \x01(\fR\x04path\x12\x1f\n" +
 	"\vkeep_pinned\x18\x03 \x01(\bR\n" +
-	"keepPinned\"V\n" +
+	"keepPinned\x12#\n" +
+	"\rrules_version\x18\x04 \x01(\x04R\frulesVersion\"V\n" +
 	"\tDropReply\x12\x14\n" +
 	"\x05bytes\x18\x01 \x01(\x03R\x05bytes\x12\x14\n" +
 	"\x05files\x18\x02 \x01(\x03R\x05files\x12\x1d\n" +

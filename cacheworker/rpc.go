@@ -29,6 +29,11 @@ func (s rpc) Drop(ctx context.Context, in *api.DropRequest) (*api.DropReply, err
 	if !s.w.mounts.Known(in.GetMountId()) {
 		ctx = context.WithoutCancel(ctx)
 	}
+	if in.GetKeepPinned() {
+		if err := s.w.catchUpWithRules(ctx, in.GetRulesVersion()); err != nil {
+			return nil, errs.Wrap(err, "drop", string(in.GetPath()))
+		}
+	}
 	for _, id := range mounts {
 		d, err := s.w.tier.DropContext(ctx, tier.Place{MountID: id, Path: string(in.GetPath())}, in.GetKeepPinned())
 		if err != nil {

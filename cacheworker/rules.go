@@ -177,6 +177,17 @@ func (t *ruleTable) run(ctx context.Context, log *slog.Logger) {
 	}
 }
 
+// catchUpWithRules returns when the tier follows a version of the rules, or a later one.
+func (w *Worker) catchUpWithRules(ctx context.Context, version uint64) error {
+	has := func() bool { return w.rules.version() >= version }
+	if !has() && (w.refresh(ctx, has) != nil || !has()) {
+		return errs.Errorf(errs.Unavailable, "this worker lacks the latest rules, so it cannot tell what is pinned").WithHint("try again")
+	}
+	defer w.tier.FollowRules(ctx)()
+	w.rules.apply()
+	return nil
+}
+
 // ApplyRules implements api.WorkerServiceServer.
 func (s rpc) ApplyRules(ctx context.Context, in *api.ApplyRulesRequest) (*api.ApplyRulesReply, error) {
 	if ours := s.w.identity.current().ClusterID; in.GetClusterId() != ours {

@@ -118,3 +118,17 @@ func TestSuccessors(t *testing.T) {
 		}
 	}
 }
+
+func TestDropThatKeepsPinsNeedsTheRules(t *testing.T) {
+	r := newRig(t, rigOptions{})
+	tk := r.store.put("d/f", "v1", mib)
+	r.mustRead(tk, tk.Geometry().Whole())
+	in := &api.DropRequest{MountId: testMount, KeepPinned: true, RulesVersion: 1}
+	if _, err := r.client().Drop(t.Context(), in); !errors.Is(err, errs.Unavailable) || !r.holds(tk) {
+		t.Fatalf("without the rules: %v", err)
+	}
+	r.rule(1, map[string]string{"pin": "yes"})
+	if d, err := r.client().Drop(t.Context(), in); err != nil || d.GetKeptBytes() != mib || !r.holds(tk) {
+		t.Errorf("with them: %v, %v", d, err)
+	}
+}

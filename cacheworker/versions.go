@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"time"
 
 	"millrace/api"
 	"millrace/block"
@@ -13,6 +14,21 @@ import (
 
 // versionsPage is after how many files and versions a page of a tree ends.
 const versionsPage = 1000
+
+// replacesTimeout is how long a read waits to learn whether its version may be cached.
+const replacesTimeout = 2 * time.Second
+
+// replaces is fetch.Config.Replaces.
+func (w *Worker) replaces(ctx context.Context, f, pinned tier.File) bool {
+	ctx, cancel := context.WithTimeout(ctx, replacesTimeout)
+	defer cancel()
+	current := func(v tier.File) bool {
+		info, err := w.stat(ctx, v)
+		return err == nil && info.Tag == v.Tag && info.Size == v.Length
+	}
+	// Under write-back, the bucket still has the old version while the new one is pending.
+	return current(f) && !(w.mounts.InTree(pinned.MountID, pinned.Tag) && current(pinned))
+}
 
 // ListVersions implements api.WorkerServiceServer.
 func (s rpc) ListVersions(_ context.Context, in *api.ListVersionsRequest) (*api.ListVersionsReply, error) {

@@ -19,6 +19,18 @@ func TestNewVersionTakesTheRoomOfTheOld(t *testing.T) {
 	}
 }
 
+func TestReadOfNewVersionTakesThePin(t *testing.T) {
+	r := newRig(t, rigOptions{})
+	r.rule(1, map[string]string{"pin": "yes"})
+	for i, tag := range []string{"v1", "v2"} {
+		tk := r.store.put("d/f", tag, int64(i+1)*mib)
+		r.mustRead(tk, tk.Geometry().Whole())
+		if n := r.tier.Pinned(testMount, "d/f"); n != tk.Length {
+			t.Errorf("%d bytes are pinned after a read of %s", n, tag)
+		}
+	}
+}
+
 func TestLoadRestoresOnlyWhatIsCurrent(t *testing.T) {
 	r := newRig(t, rigOptions{})
 	back, replaced := r.store.put("back", "v1", 1000), r.store.put("replaced", "v1", 1000)

@@ -207,7 +207,7 @@ func (w *Worker) openMissPath(reg prometheus.Registerer) (err error) {
 	}, reg)
 	w.fetcher = fetch.New(fetch.Config{
 		Tier: w.tier, Origin: origin.Chain{w.peers, w.source}, Placement: w.owners,
-		RequestSize: int64(w.cfg.FetchSize), Goroutines: min(w.cfg.FetchConcurrency, idleFetchers),
+		RequestSize: int64(w.cfg.FetchSize), Goroutines: min(w.cfg.FetchConcurrency, idleFetchers), Replaces: w.replaces,
 	})
 	w.layouts = layout.NewTable(layout.Config{InTree: w.mounts.InTree, Extents: w.native.Extents})
 	w.loader = loader.New(loader.Config{

@@ -30,6 +30,32 @@ func (s *Store) Pins(f File) bool {
 // isPinned reports whether the current rules want p kept.
 func (s *Store) isPinned(p *part) bool { return s.rules.now().zoneOf(p).pins(p) }
 
+// pinnedBytesOf returns how many cached bytes of p the current rules want kept.
+func (s *Store) pinnedBytesOf(p *part) int64 {
+	if !s.isPinned(p) {
+		return 0
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.ownedBytes()
+}
+
+// Displaces returns the other version of a file that would lose its pin if f were cached.
+func (s *Store) Displaces(f File) (pinned File, found bool) {
+	if !s.Pins(f) {
+		return File{}, false
+	}
+	for p := range s.paths.from(&part{mountID: f.MountID, text: f.Path}) {
+		if p.mountID != f.MountID || p.path() != f.Path {
+			break
+		}
+		if p.id != f.ID && s.isPinned(p) {
+			return p.asFile(), true
+		}
+	}
+	return File{}, false
+}
+
 // pins reports whether the zone, which may be nil, wants p kept.
 func (z *zone) pins(p *part) bool {
 	return z != nil && z.Pinned && p.state.Load()&(unitReplica|unitSuperseded) == 0

@@ -42,12 +42,12 @@ func (s *Store) DropContext(ctx context.Context, at Place, keepPinned bool) (d D
 		if err := ctx.Err(); err != nil {
 			return d, errs.Wrap(err, "drop", at.Path)
 		}
-		if keepPinned && s.isPinned(p) {
-			p.mu.Lock()
-			d.Kept += p.ownedBytes()
-			p.mu.Unlock()
-			report.Report(progress.Step{Files: 1})
-			continue
+		if keepPinned {
+			if n := s.pinnedBytesOf(p); n > 0 {
+				d.Kept += n
+				report.Report(progress.Step{Files: 1})
+				continue
+			}
 		}
 		n, dropped := s.dropPart(p)
 		if dropped {

@@ -47,7 +47,15 @@ func TestNativeGrants(t *testing.T) {
 	t.Run("sessions", g.holdForSessions)
 	t.Run("rewrites", g.holdForRewrites)
 	t.Run("locks", g.holdForLocks)
+	t.Run("pins", g.holdForPins)
 	t.Run("leases", g.holdForLeases)
+}
+
+func (g granted) holdForPins(t *testing.T) {
+	const path = "/scratch/shared/model"
+	older := content("older", 100<<10)
+	must.OK(t, writeWhole(bounded(t), g.admin, path, older))
+	g.wantPinOutlastsReader(t, g.admin, g.ann, path, older)
 }
 
 func (g granted) entry(t *testing.T, path string) *client.Entry {

@@ -76,3 +76,25 @@ func TestGoneFilesLeavePinsAndQuotas(t *testing.T) {
 	launch(t, away)
 	counted(2)
 }
+
+// wantPinOutlastsReader replaces, pins and loads a file that a reader has open. A read of the
+// older version must leave the pin where it is.
+func (n *native) wantPinOutlastsReader(t *testing.T, admin, reader *client.Client, path string, older []byte) {
+	t.Helper()
+	ctx, newer := bounded(t), content("newer", 2*int64(len(older)))
+	open, err := reader.Open(ctx, path)
+	must.OK(t, err)
+	defer open.Close()
+	must.OK(t, writeWhole(ctx, admin, path, newer))
+	for _, command := range []string{"pin", "free", "load"} {
+		n.run(t, command, path)
+	}
+	got := make([]byte, len(older))
+	if n, err := open.ReadAt(got, 0); !bytes.Equal(got[:n], older) {
+		t.Fatalf("%d bytes were read, or wrong ones: %v", n, err)
+	}
+	rules, err := admin.Rules(ctx)
+	if want := int64(len(newer)); err != nil || rules[0].CachedBytes != want || rules[0].PinnedBytes != want {
+		t.Errorf("the rules have %+v, want %d bytes: %v", rules, want, err)
+	}
+}

@@ -201,6 +201,8 @@ func TestWriteBackGrants(t *testing.T) {
 		t.Errorf("she sees %+v, %v", change, err)
 	}
 	u.shows(t, map[string][]byte{"secret/object": secret, "secret/refused": []byte("secret")})
+
+	u.wantPinOutlastsReader(t, u.cl, ann, "/back/ann/refused", u.objects(t, 100<<10, "ann/refused")[0])
 }
 
 // Jobs, pins and removals of the under-store see the files that only the tree has.

@@ -277,15 +277,16 @@ func (s *namespaceService) Free(ctx context.Context, r *api.FreeRequest) (*api.F
 	var kept atomic.Int64
 	caller := authz.CallerOf(ctx)
 	keepPinned := caller.CheckSetsRules(p) != nil
-	err := s.Workers.EachPlace(ctx, s.Raft.State(), p, s.Members.Reachable(), func(ctx context.Context, c api.WorkerServiceClient, at namespace.Place) error {
+	st := s.Raft.State()
+	err := s.Workers.EachPlace(ctx, st, p, s.Members.Reachable(), func(ctx context.Context, c api.WorkerServiceClient, at namespace.Place) error {
 		d, err := members.RetryOnce(ctx, func() (*api.DropReply, error) {
-			return c.Drop(ctx, &api.DropRequest{MountId: at.Mount.ID, Path: []byte(at.Path), KeepPinned: keepPinned})
+			return c.Drop(ctx, &api.DropRequest{MountId: at.Mount.ID, Path: []byte(at.Path), KeepPinned: keepPinned, RulesVersion: st.Rules.Version})
 		})
 		sum.Add(d.GetFiles(), d.GetBytes())
 		kept.Add(d.GetKeptBytes())
 		return err
 	})
-	if err == nil && p == "/" { // all that is cached, also of what is not bound any more
+	if err == nil && p == "/" && !keepPinned { // all that is cached, also of what is not bound any more
 		s.Members.AwaitMounts(ctx, s.Raft.State().MountsVersion)
 		err = s.Workers.Drop(ctx, s.Members.Reachable(), 0, &sum)
 	}

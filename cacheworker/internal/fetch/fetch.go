@@ -40,6 +40,8 @@ type Config struct {
 	Placement   *placement.View
 	RequestSize int64 // the most that one fetch asks for, in bytes
 	Goroutines  int   // how many idle ones are kept
+	// Replaces reports whether f is the current version of its file, in place of the pinned one.
+	Replaces func(ctx context.Context, f, pinned tier.File) bool
 }
 
 // Fetcher runs the in-flight fetches of a worker. It is safe for concurrent use.

@@ -7,6 +7,7 @@ import (
 	"millrace/block"
 	"millrace/cacheworker/internal/admit"
 	"millrace/cacheworker/internal/origin"
+	"millrace/internal/errs"
 	"millrace/internal/tracing"
 	"millrace/tier"
 )
@@ -36,8 +37,13 @@ func (f *Fetcher) fill(ctx context.Context, fl *inFlight) error {
 }
 
 func (f *Fetcher) readInto(ctx context.Context, req origin.Request, sink origin.Sink) error {
-	if err := f.cfg.Tier.Admits(tier.FileOf(req.Ticket), ""); err != nil {
+	file := tier.FileOf(req.Ticket)
+	if err := f.cfg.Tier.Admits(file, ""); err != nil {
 		return &BypassError{err}
+	}
+	// The tier takes the version that was cached last for the newest, and a reader may hold any.
+	if pinned, ok := f.cfg.Tier.Displaces(file); ok && req.Untrusted && !f.cfg.Replaces(ctx, file, pinned) {
+		return &BypassError{errs.Errorf(errs.Stale, "another version of the file is pinned")}
 	}
 	_, err := f.cfg.Origin.Read(ctx, req, sink)
 	if _, unsettled := errors.AsType[*origin.UnsettledError](err); unsettled {

@@ -24,7 +24,7 @@ func (e *UnsettledError) Unwrap() error { return e.Err }
 // checkSettled keeps out of the cache what may still change under its tag. Tickets say so, but
 // are not signed: while security is on, the worker asks the under-store itself.
 func (u *UnderStore) checkSettled(ctx context.Context, store ufs.Store, t *block.Ticket) error {
-	if !u.cfg.Security.On() || u.settled.Contains(t.FileID) || u.readSuffices(ctx, t) {
+	if !u.cfg.Security.On() || u.settled.Contains(t.FileID) || ufs.SettledByTag(u.cfg.Mounts.Spec(t.MountID).GetUri(), t.Tag) {
 		return nil
 	}
 	info, err := store.Stat(ctx, t.Path)
@@ -38,17 +38,4 @@ func (u *UnderStore) checkSettled(ctx context.Context, store ufs.Store, t *block
 	}
 	u.settled.Add(t.FileID, struct{}{})
 	return nil
-}
-
-// readSuffices reports whether the read itself proves the version. That is too late if another
-// version is cached, which loses its pin as soon as space is reserved for this one.
-func (u *UnderStore) readSuffices(ctx context.Context, t *block.Ticket) bool {
-	if !ufs.SettledByTag(u.cfg.Mounts.Spec(t.MountID).GetUri(), t.Tag) {
-		return false
-	}
-	if others, _ := u.cfg.Tier.UsageContext(ctx, t.MountID, t.Path); others == 0 {
-		return true
-	}
-	_, own := u.cfg.Tier.Cached(t.FileID)
-	return own > 0
 }

@@ -41,7 +41,7 @@ type UnderStoreConfig struct {
 	// Refresh asks the masters for their mount table, until found holds.
 	Refresh   func(ctx context.Context, found func() bool) error
 	Semaphore *admit.Semaphore
-	Tier      *tier.Store // is asked which versions it has, and keeps their metadata
+	Tier      *tier.Store // may have the pages already, and keeps their metadata
 	Security  security.Transport
 	Counters  *Counters
 }
