@@ -627,7 +627,7 @@ type DropRequest struct {
 	MountId       uint64                 `protobuf:"varint,1,opt,name=mount_id,json=mountId,proto3" json:"mount_id,omitempty"` // 0: every mount that was removed
 	Path          []byte                 `protobuf:"bytes,2,opt,name=path,proto3" json:"path,omitempty"`                       // below the mount; empty: all of it
 	KeepPinned    bool                   `protobuf:"varint,3,opt,name=keep_pinned,json=keepPinned,proto3" json:"keep_pinned,omitempty"`
-	RulesVersion  uint64                 `protobuf:"varint,4,opt,name=rules_version,json=rulesVersion,proto3" json:"rules_version,omitempty"` // the least that says what is pinned
+	RulesVersion  uint64                 `protobuf:"varint,4,opt,name=rules_version,json=rulesVersion,proto3" json:"rules_version,omitempty"` // with keep_pinned, a worker whose rules are older refuses
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
