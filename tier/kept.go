@@ -45,10 +45,7 @@ func (s *Store) Displaces(f File) (pinned File, found bool) {
 	if !s.Pins(f) {
 		return File{}, false
 	}
-	for p := range s.paths.from(&part{mountID: f.MountID, text: f.Path}) {
-		if p.mountID != f.MountID || p.path() != f.Path {
-			break
-		}
+	for p := range s.paths.at(Place{f.MountID, f.Path}) {
 		if p.id != f.ID && s.isPinned(p) {
 			return p.asFile(), true
 		}

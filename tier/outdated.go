@@ -27,13 +27,7 @@ func (s *Store) IsOutdated(id block.FileID) (outdated bool) {
 // VersionsOf returns those of the file at exactly this place; false if nothing of it is
 // cached. Replicas are left out.
 func (s *Store) VersionsOf(at Place) (Versions, bool) {
-	for v := range versionsIn(func(yield func(*part) bool) {
-		for p := range s.paths.from(&part{mountID: at.MountID, text: at.Path}) {
-			if p.mountID != at.MountID || p.path() != at.Path || !yield(p) {
-				return
-			}
-		}
-	}) {
+	for v := range versionsIn(s.paths.at(at)) {
 		return v, true
 	}
 	return Versions{}, false
@@ -41,10 +35,7 @@ func (s *Store) VersionsOf(at Place) (Versions, bool) {
 
 // Newest returns the version of the file at a place that was cached last; the zero value if there is none.
 func (s *Store) Newest(at Place) (f File) {
-	for p := range s.paths.from(&part{mountID: at.MountID, text: at.Path}) {
-		if p.mountID != at.MountID || p.path() != at.Path {
-			break
-		}
+	for p := range s.paths.at(at) {
 		f = p.asFile()
 	}
 	return f

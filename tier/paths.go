@@ -141,6 +141,17 @@ func (x *pathIndex) from(p *part) iter.Seq[*part] {
 	}
 }
 
+// at yields the parts of the file at exactly this place, in the order in which they were cached.
+func (x *pathIndex) at(at Place) iter.Seq[*part] {
+	return func(yield func(*part) bool) {
+		for p := range x.from(&part{mountID: at.MountID, text: at.Path}) {
+			if p.mountID != at.MountID || p.path() != at.Path || !yield(p) {
+				return
+			}
+		}
+	}
+}
+
 // within is from for the parts of a place; nil is before the first of them.
 func (x *pathIndex) within(at Place, after *part) iter.Seq[*part] {
 	return func(yield func(*part) bool) {

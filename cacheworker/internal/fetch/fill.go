@@ -41,9 +41,11 @@ func (f *Fetcher) readInto(ctx context.Context, req origin.Request, sink origin.
 	if err := f.cfg.Tier.Admits(file, ""); err != nil {
 		return &BypassError{err}
 	}
-	// The tier takes the version that was cached last for the newest, and a reader may hold any.
-	if pinned, ok := f.cfg.Tier.Displaces(file); ok && req.Untrusted && !f.cfg.Replaces(ctx, file, pinned) {
-		return &BypassError{errs.Errorf(errs.Stale, "another version of the file is pinned")}
+	if req.Untrusted {
+		// The tier takes the version that was cached last for the newest, and a reader may hold any.
+		if pinned, ok := f.cfg.Tier.Displaces(file); ok && !f.cfg.Replaces(ctx, file, pinned) {
+			return &BypassError{errs.Errorf(errs.Stale, "another version of the file is pinned")}
+		}
 	}
 	_, err := f.cfg.Origin.Read(ctx, req, sink)
 	if _, unsettled := errors.AsType[*origin.UnsettledError](err); unsettled {
