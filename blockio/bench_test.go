@@ -80,10 +80,11 @@ func BenchmarkOpenRead4K(b *testing.B) {
 	}
 }
 
-// BenchmarkRead1M reads 1 MiB at a time, one after the other.
+// BenchmarkRead1M reads 1 MiB at a time, from 1 and from 4 goroutines.
 func BenchmarkRead1M(b *testing.B) {
 	for _, tr := range transports() {
-		b.Run(tr.name, func(b *testing.B) { benchmarkRead(b, tr, 1<<20, 1) })
+		b.Run(tr.name+"/1", func(b *testing.B) { benchmarkRead(b, tr, 1<<20, 1) })
+		b.Run(tr.name+"/4", func(b *testing.B) { benchmarkRead(b, tr, 1<<20, 4) })
 	}
 }
 

@@ -48,7 +48,7 @@ func Dial(ctx context.Context, network, addr string, cfg ClientConfig) (*Conn, e
 	}
 	within, cancel := context.WithTimeout(ctx, cfg.HandshakeTimeout.Std())
 	defer cancel()
-	nc, err := cfg.Security.To(security.Worker).Dial(within, network, addr)
+	nc, err := cfg.Security.ForBulk().Dial(within, network, addr)
 	if err != nil {
 		return nil, errs.E(dialKind(ctx), "connect to", addr, err)
 	}
@@ -79,7 +79,7 @@ func shakeHands(ctx context.Context, nc net.Conn, cfg ClientConfig) (Hello, erro
 		stop()
 		return Hello{}, err
 	}
-	answer, err := readServerHello(nc)
+	answer, err := readServerHello(security.Bulk(nc))
 	inTime := stop()
 	switch {
 	case err != nil:

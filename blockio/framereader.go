@@ -7,6 +7,8 @@ import (
 	"syscall"
 
 	"golang.org/x/sys/unix"
+
+	"millrace/internal/security"
 )
 
 const (
@@ -36,7 +38,7 @@ type frameReader struct {
 	// while large frames come.
 	ahead int
 	// lowWater is how many bytes wake the reader, which else wakes for each packet of a large frame.
-	// Before a read it is never more than the frame has left.
+	// While the reader waits, it is never more than what has yet to arrive of the frame.
 	lowWater tcpOption
 
 	// One read from raw: the n bytes for k that its frame still has, and what
@@ -53,22 +55,37 @@ type frameReader struct {
 func newFrameReader(nc net.Conn, descriptors int) *frameReader {
 	f := &frameReader{nc: nc, raw: rawConn(nc), buf: make([]byte, clientBufferSize), ahead: clientBufferSize}
 	_, f.in.local = nc.(*net.UnixConn)
+	f.in.tls, _ = security.Bulk(nc).(*security.TLSConn)
 	f.in.most = descriptors
 	f.lowWater.init(nc, unix.SOL_SOCKET, unix.SO_RCVLOWAT)
 	f.toCall = func(fd uintptr) bool {
-		f.lowWater.set(min(f.n, f.lowWater.value))
-		if f.got, f.err = f.k.receive(&f.in, int(fd), f.n, f.buf[:aheadOfDirect]); !errors.Is(f.err, unix.EAGAIN) {
-			return true
+		for {
+			f.got, f.err = f.k.receive(&f.in, int(fd), f.n, f.buf[:aheadOfDirect])
+			if done := !errors.Is(f.err, unix.EAGAIN); done || f.mayWaitFor(f.n) {
+				return done
+			}
 		}
-		f.lowWater.set(min(f.n, directAtOnce))
-		return false
 	}
 	f.toBuffer = func(fd uintptr) bool {
-		f.lowWater.set(0)
-		f.got, f.err = f.in.read(int(fd), f.space(), nil)
-		return !errors.Is(f.err, unix.EAGAIN)
+		for {
+			f.got, f.err = f.in.read(int(fd), f.space(), nil)
+			if done := !errors.Is(f.err, unix.EAGAIN); done || f.mayWaitFor(0) {
+				return done
+			}
+		}
 	}
 	return f
+}
+
+// mayWaitFor sets the low-water mark for n more bytes of a frame. If that lowers it, the socket
+// must be read again before waiting: what arrived meanwhile has woken nobody.
+func (f *frameReader) mayWaitFor(n int) bool {
+	if f.in.tls != nil {
+		n = max(n-security.MaxRecord, 0)
+	}
+	before := f.lowWater.value
+	f.lowWater.set(min(n, directAtOnce))
+	return f.lowWater.value >= before
 }
 
 // receive reads what has arrived from fd to where the call's next bytes belong,

@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"millrace/internal/errs"
+	"millrace/internal/security"
 )
 
 // outBufferSize is the room for small frames that leave in one system call.
@@ -46,19 +47,22 @@ func newFrameWriter(conn net.Conn, timeout time.Duration, sent func(int64)) *fra
 	return w
 }
 
-// rawConn returns the descriptor's access of a TCP or Unix connection.
+// rawConn returns the descriptor's access of a TCP or Unix connection, also below TLS.
 func rawConn(conn net.Conn) syscall.RawConn {
-	switch c := conn.(type) {
-	case *net.TCPConn:
-		if raw, err := c.SyscallConn(); err == nil {
-			return raw
-		}
-	case *net.UnixConn:
+	if c, ok := security.Socket(conn).(syscall.Conn); ok {
 		if raw, err := c.SyscallConn(); err == nil {
 			return raw
 		}
 	}
 	return nil
+}
+
+// writeAll sends several pieces in as few system calls as possible.
+func writeAll(conn net.Conn, pieces *net.Buffers) (int64, error) {
+	if tls, ok := conn.(*security.TLSConn); ok {
+		return tls.WriteBuffers(*pieces)
+	}
+	return pieces.WriteTo(conn)
 }
 
 // lock takes the writer for one frame.
@@ -172,7 +176,7 @@ func (w *frameWriter) flush(more []byte) error {
 	if len(more) > 0 {
 		w.vec = append(w.vec, more)
 	}
-	n, err := w.vec.WriteTo(w.conn)
+	n, err := writeAll(w.conn, &w.vec)
 	w.cork.set(0)
 	w.room = [2][]byte{} // forget the caller's bytes
 	w.buf = w.buf[:0]

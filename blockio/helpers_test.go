@@ -17,6 +17,8 @@ import (
 
 	"millrace/block"
 	"millrace/internal/errs"
+	"millrace/internal/security"
+	"millrace/internal/security/securitytest"
 )
 
 func TestMain(m *testing.M) {
@@ -196,21 +198,34 @@ func onDisk(t testing.TB, data []byte) *os.File {
 type server struct {
 	*Server
 	network, addr string
-	stop          func() // ends Serve and waits for it; idempotent
+	stop          func()             // ends Serve and waits for it; idempotent
+	clients       security.Transport // what they connect through
 }
 
+// startServer also takes the networks "tls", and "trusted": TLS with unencrypted file data.
 func startServer(t testing.TB, network string, cfg ServerConfig, h Handler) *server {
 	t.Helper()
 	addr := "127.0.0.1:0"
-	if network == "unix" {
+	var clients security.Transport
+	switch network {
+	case "unix":
 		addr = filepath.Join(t.TempDir(), "s")
+	case "tls", "trusted":
+		a := securitytest.New(t)
+		own := a.Config(security.Worker, "w1")
+		if network == "trusted" {
+			own.UnencryptedNetworks = []string{"127.0.0.0/8"}
+		}
+		network, cfg.Security, clients = "tcp", securitytest.Open(t, own, security.Worker), a.Transport(security.Client, "ann")
 	}
 	var lc net.ListenConfig
 	l, err := lc.Listen(t.Context(), network, addr)
 	if err != nil {
 		t.Fatal(err)
 	}
-	return serveOn(t, NewServer(cfg, Identity{WorkerID: "w1", BootID: "b1"}, h, discard(), nil), network, l)
+	s := serveOn(t, NewServer(cfg, Identity{WorkerID: "w1", BootID: "b1"}, h, discard(), nil), network, l)
+	s.clients = clients
+	return s
 }
 
 func discard() *slog.Logger { return slog.New(slog.DiscardHandler) }
@@ -265,6 +280,7 @@ func (s *server) dial(t testing.TB) *Conn {
 
 func (s *server) dialWith(t testing.TB, cfg ClientConfig) *Conn {
 	t.Helper()
+	cfg.Security = s.clients
 	c, err := Dial(t.Context(), s.network, s.addr, cfg)
 	if err != nil {
 		t.Fatal(err)

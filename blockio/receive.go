@@ -9,6 +9,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"millrace/internal/errs"
+	"millrace/internal/security"
 )
 
 // lostDescriptor stands for one that arrived while this process could have no
@@ -19,9 +20,10 @@ const lostDescriptor = -1
 // a Unix socket descriptors come with the bytes, which read(2) would throw
 // away. It belongs to the connection's reader.
 type receiver struct {
-	local    bool     // a Unix socket
-	most     int      // messages with descriptors that may be kept
-	messages []rights // that arrived and nobody took yet, in order
+	tls      *security.TLSConn // decrypts what arrives; nil if it is not encrypted
+	local    bool              // a Unix socket
+	most     int               // messages with descriptors that may be kept
+	messages []rights          // that arrived and nobody took yet, in order
 
 	msg  unix.Msghdr
 	iov  [2]unix.Iovec
@@ -41,6 +43,9 @@ const rightsSize = unix.SizeofCmsghdr + 4*MaxDescriptors
 // read reads what has arrived to p, which is not empty, and what is behind
 // that to more, which may be, without waiting.
 func (r *receiver) read(fd int, p, more []byte) (int, error) {
+	if r.tls != nil {
+		return r.tls.ReadNow(uintptr(fd), p)
+	}
 	for {
 		n, err := r.readOnce(fd, p, more)
 		switch {

@@ -31,6 +31,8 @@ func transports() []transport {
 	return []transport{
 		{"tcp/copy", "tcp", false},
 		{"tcp/sendfile", "tcp", true},
+		{"tls/copy", "tls", true},
+		{"trusted/sendfile", "trusted", true},
 		{"unix/copy", "unix", false},
 		{"unix/sendfile", "unix", true},
 	}

@@ -6,6 +6,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"millrace/internal/security"
 	"millrace/internal/sendfile"
 )
 
@@ -60,8 +61,8 @@ func (s *fileSend) init() {
 
 // canSendFile reports whether f's bytes can leave without passing through us.
 func (w *frameWriter) canSendFile(f FileSection) bool {
-	fd := f.Fd()
-	return w.raw != nil && fd <= math.MaxInt32
+	_, encrypted := w.conn.(*security.TLSConn)
+	return w.raw != nil && !encrypted && f.Fd() <= math.MaxInt32
 }
 
 // dataFile sends one DATA frame whose payload is n bytes of f at off. If the

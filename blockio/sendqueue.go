@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"millrace/internal/security"
 )
 
 const (
@@ -41,8 +43,9 @@ type sendQueue struct {
 	idle    sync.Cond // nobody sends any more, or it is closed
 
 	// Of whoever is sending.
-	rest []byte
-	try  func(fd uintptr) bool
+	rest   []byte
+	unsent bool // a write of rest is due, even of an empty one: TLS may hold records
+	try    func(fd uintptr)
 }
 
 func (q *sendQueue) init(nc net.Conn, busy func() bool) {
@@ -52,16 +55,20 @@ func (q *sendQueue) init(nc net.Conn, busy func() bool) {
 	q.due.Stop()
 	q.idle.L = &q.mu
 	q.kick = make(chan struct{}, 1)
-	q.try = func(fd uintptr) bool {
-		for len(q.rest) > 0 {
-			n, err := unix.SendmsgN(int(fd), q.rest, nil, nil, unix.MSG_DONTWAIT|unix.MSG_NOSIGNAL)
-			if err != nil && !errors.Is(err, unix.EINTR) {
-				return true // the goroutine waits, or meets the error again
-			}
-			q.rest = q.rest[max(n, 0):]
-		}
-		return true
+	write := writeNow
+	if tls, ok := nc.(*security.TLSConn); ok {
+		write = tls.WriteNow
 	}
+	q.try = func(fd uintptr) {
+		rest, sent := write(fd, q.rest)
+		q.rest, q.unsent = rest, !sent
+	}
+}
+
+// writeNow sends what a socket takes at once.
+func writeNow(fd uintptr, p []byte) (rest []byte, sent bool) {
+	n, _ := unix.SendmsgN(int(fd), p, nil, nil, unix.MSG_DONTWAIT|unix.MSG_NOSIGNAL) // the goroutine waits, or meets the error again
+	return p[max(n, 0):], n == len(p)
 }
 
 // send queues one frame and sees to it that it is sent.
@@ -91,10 +98,10 @@ func (q *sendQueue) send(h *header, payload []byte) {
 		}
 		out := q.take()
 		q.mu.Unlock()
-		q.rest = out
-		_ = q.raw.Write(q.try) // what it could not do is in rest
+		q.rest, q.unsent = out, true
+		_ = q.raw.Control(q.try) // what it could not do is unsent
 		q.mu.Lock()
-		if len(q.rest) > 0 {
+		if q.unsent {
 			q.kick <- struct{}{}
 			return
 		}
@@ -131,7 +138,7 @@ func (q *sendQueue) flush() {
 
 // sendNow sends a large frame from where it is. It waits for its turn and for the peer;
 // an error must end the connection.
-func (q *sendQueue) sendNow(nc net.Conn, frame net.Buffers, timeout time.Duration) error {
+func (q *sendQueue) sendNow(nc net.Conn, head, data []byte, timeout time.Duration) error {
 	q.mu.Lock()
 	for q.sending && !q.closed {
 		q.idle.Wait()
@@ -145,7 +152,14 @@ func (q *sendQueue) sendNow(nc net.Conn, frame net.Buffers, timeout time.Duratio
 	if err := nc.SetWriteDeadline(time.Now().Add(timeout)); err != nil {
 		return err
 	}
-	if _, err := frame.WriteTo(nc); err != nil {
+	pieces, bulk := net.Buffers{head, data}, security.Bulk(nc)
+	if bulk != nc {
+		if _, err := nc.Write(head); err != nil {
+			return err
+		}
+		pieces = pieces[1:]
+	}
+	if _, err := writeAll(bulk, &pieces); err != nil {
 		return err
 	}
 	return q.drain(nc, timeout)
@@ -168,24 +182,23 @@ func (q *sendQueue) give(out []byte) {
 // drain sends all there is, waiting for the peer: the goroutine's turn.
 func (q *sendQueue) drain(nc net.Conn, timeout time.Duration) error {
 	for {
-		if len(q.rest) > 0 {
+		if q.unsent {
 			if err := nc.SetWriteDeadline(time.Now().Add(timeout)); err != nil {
 				return err
 			}
 			if _, err := nc.Write(q.rest); err != nil {
 				return err
 			}
-			q.rest = nil
+			q.rest, q.unsent = nil, false
 		}
 		q.mu.Lock()
 		if len(q.buf) == 0 {
 			q.sending = false
 			q.idle.Signal()
-			err := nc.SetWriteDeadline(time.Time{}) // callers try without one
 			q.mu.Unlock()
-			return err
+			return nil
 		}
-		q.rest = q.take()
+		q.rest, q.unsent = q.take(), true
 		q.mu.Unlock()
 	}
 }

@@ -15,6 +15,7 @@ import (
 	"millrace/internal/errs"
 	"millrace/internal/fairshare"
 	"millrace/internal/protocol"
+	"millrace/internal/security"
 	"millrace/internal/wait"
 )
 
@@ -140,7 +141,7 @@ func (s *Server) serveConn(ctx context.Context, raw net.Conn) {
 	}
 	c := &serverConn{
 		srv: s, nc: nc, peer: peer,
-		out:      newFrameWriter(nc, s.cfg.WriteTimeout.Std(), s.metrics.sent),
+		out:      newFrameWriter(security.Bulk(nc), s.cfg.WriteTimeout.Std(), s.metrics.sent),
 		slots:    make(chan struct{}, s.cfg.MaxRequests),
 		next:     make(chan *request),
 		requests: map[uint64]*request{},

@@ -139,7 +139,7 @@ func (c *serverConn) handshake(ctx context.Context) error {
 	if err != nil {
 		answer = refusal(errs.KindOf(err), cutText(err.Error(), maxEndText))
 	}
-	if _, err := c.nc.Write(encodeServerHello(&answer)); err != nil {
+	if _, err := c.out.conn.Write(encodeServerHello(&answer)); err != nil {
 		return err
 	}
 	if answer.Failed {
@@ -317,12 +317,12 @@ func (c *serverConn) prepare(ctx context.Context, r *request) error {
 // connection is an error; what is wrong with the request becomes its answer.
 func (c *serverConn) payload(ctx context.Context, r *request) error {
 	h := &r.head
-	if r.refuse = c.unsupported(h); r.refuse != nil {
+	if r.refuse = c.unsupported(h); h.Op == opWrite {
+		return c.receiveWrite(ctx, r)
+	}
+	if r.refuse != nil {
 		_, err := c.in.Discard(int(h.Length))
 		return noEOF(err)
-	}
-	if h.Op == opWrite {
-		return c.receiveWrite(ctx, r)
 	}
 	b, err := c.readPayload(int(h.Length))
 	if err != nil {

@@ -7,6 +7,8 @@ import (
 	"syscall"
 
 	"golang.org/x/sys/unix"
+
+	"millrace/internal/security"
 )
 
 // source is what arrives on a server's connection. Before it waits for more it
@@ -25,9 +27,13 @@ type source struct {
 
 func newSource(nc net.Conn, idle func()) *source {
 	s := &source{nc: nc, raw: rawConn(nc), idle: idle}
+	read := func(fd uintptr, p []byte) (int, error) { return unix.Read(int(fd), p) }
+	if tls, ok := nc.(*security.TLSConn); ok {
+		read = tls.ReadNow
+	}
 	s.try = func(fd uintptr) bool {
 		for {
-			s.n, s.err = unix.Read(int(fd), s.p)
+			s.n, s.err = read(fd, s.p)
 			switch {
 			case errors.Is(s.err, unix.EINTR):
 			case errors.Is(s.err, unix.EAGAIN):

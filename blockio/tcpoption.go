@@ -5,10 +5,12 @@ import (
 	"syscall"
 
 	"golang.org/x/sys/unix"
+
+	"millrace/internal/security"
 )
 
 // tcpOption is a socket option that changes from frame to frame. It is set only if its value differs,
-// without an allocation, and not at all on other connections than plain TCP.
+// without an allocation, and not at all on other connections than TCP.
 type tcpOption struct {
 	raw   syscall.RawConn
 	value int
@@ -16,7 +18,7 @@ type tcpOption struct {
 }
 
 func (o *tcpOption) init(conn net.Conn, level, name int) {
-	if _, ok := conn.(*net.TCPConn); ok {
+	if _, ok := security.Socket(conn).(*net.TCPConn); ok {
 		o.raw = rawConn(conn)
 		o.apply = func(fd uintptr) { _ = unix.SetsockoptInt(int(fd), level, name, o.value) } // only saves CPU time
 	}

@@ -13,6 +13,7 @@ import (
 	"millrace/block"
 	"millrace/internal/bounds"
 	"millrace/internal/errs"
+	"millrace/internal/security"
 )
 
 // The bounds of a WRITE, in bytes.
@@ -61,8 +62,26 @@ func (c *serverConn) receiveWrite(ctx context.Context, r *request) error {
 	r.received = c.srv.writes.free.Get().(*[maxWritePayload]byte) //nolint:forcetypeassert // the pool holds nothing else
 	stalled := time.AfterFunc(c.srv.cfg.WriteTimeout.Std(), func() { _ = c.nc.Close() })
 	defer stalled.Stop()
-	_, err := io.ReadFull(c.in, r.received[:r.head.Length])
-	return noEOF(err)
+	return noEOF(c.readWrite(r.received[:r.head.Length]))
+}
+
+// readWrite fills p with the payload of a WRITE. Its data may come past TLS, and its head never does.
+func (c *serverConn) readWrite(p []byte) error {
+	head, bulk := p, security.Bulk(c.nc)
+	if bulk != c.nc {
+		prefix, err := c.in.Peek(min(len(p), writePrefix))
+		if err != nil {
+			return err
+		}
+		if len(prefix) == writePrefix {
+			head = p[:min(len(p), writePrefix+int(binary.LittleEndian.Uint32(prefix)))]
+		}
+	}
+	_, err := io.ReadFull(c.in, head)
+	if err == nil {
+		_, err = io.ReadFull(bulk, p[len(head):])
+	}
+	return err
 }
 
 // write answers WRITE.
@@ -153,7 +172,7 @@ func (c *Conn) sendWrite(ctx context.Context, op string, k *call, h *header, pay
 		return nil
 	}
 	defer context.AfterFunc(ctx, func() { c.fail(errors.New("a write was given up while it was sent")) })()
-	if err := c.out.sendNow(c.nc, net.Buffers{append(appendHeader(nil, h), payload...), data}, c.cfg.WriteTimeout.Std()); err != nil {
+	if err := c.out.sendNow(c.nc, append(appendHeader(nil, h), payload...), data, c.cfg.WriteTimeout.Std()); err != nil {
 		c.fail(err)
 	}
 	return nil

@@ -27,7 +27,7 @@ func (mirror) Write(_ context.Context, _ Guest, head, data []byte) ([]byte, erro
 // More writes pass than the server has buffers, between reads on the same connection.
 func TestWrites(t *testing.T) {
 	data := pattern(MaxWriteData)
-	for _, network := range []string{"tcp", "unix"} {
+	for _, network := range []string{"tcp", "unix", "tls", "trusted"} {
 		c := startServer(t, network, DefaultServerConfig(), mirror{oneFile(&testFile{data: data})}).dial(t)
 		h := mustOpen(t, c, "f", len(data))
 		var g sync.WaitGroup

@@ -16,7 +16,6 @@ import (
 	"millrace/durable/replica"
 	"millrace/internal/access"
 	"millrace/internal/errs"
-	"millrace/internal/security"
 	"millrace/internal/ufskind"
 	"millrace/internal/vfs"
 	"millrace/ufs"
@@ -44,7 +43,7 @@ func (w *Worker) newNative() *native.Service {
 	for _, d := range w.durable {
 		disks = append(disks, diskset.Disk{Health: d, FS: vfs.OS(), Dir: d.Folder()})
 	}
-	return native.New(native.Config{CallLeader: w.masters.CallLeader, Peers: w.deps.Security.To(security.Worker), Replicas: replica.Config{
+	return native.New(native.Config{CallLeader: w.masters.CallLeader, Peers: w.deps.Security.ForBulk(), Replicas: replica.Config{
 		Worker: string(w.ID()), Domain: cmp.Or(w.cfg.FailureDomain, w.deps.BootID), Stall: w.cfg.UploadStall.Std(), Log: w.log,
 		Disks: diskset.New(disks...), Bound: w.keepsFiles,
 	}, UnderStore: w.mounts.Store, ReadCached: w.readCached, Sender: w.sender, Meter: w.writes})

@@ -40,14 +40,18 @@ func Wire(big rig.Dataset, pages int) work.Row {
 	}
 }
 
-// TLS measures that connection with and without security.
+// TLS measures that connection without security, with it, and with file data left unencrypted.
 func TLS(big rig.Dataset, pages int) work.Row {
 	secure := system.Layout{Configure: func(cfg *harness.Config) error { cfg.Secure = true; return nil }}
+	trusted := system.Layout{Configure: func(cfg *harness.Config) error {
+		cfg.Secure, cfg.Env = true, append(cfg.Env, "MILLRACE_SECURITY_UNENCRYPTED_NETWORKS=127.0.0.0/8")
+		return nil
+	}}
 	return work.Row{
 		Name: "tls", Fixed: true, Stored: []rig.Dataset{big}, NoMount: true,
-		Systems: []system.System{system.Layout{}.Named("plain"), secure.Named("tls")},
+		Systems: []system.System{system.Layout{}.Named("plain"), secure.Named("tls"), trusted.Named("unencrypted")},
 		Work:    work.Steps(work.Warm(big), fromWorker(big, pages)),
-		Targets: []score.Target{score.TotalCPU().In(byWorker).On("tls").AtMost(2.5), score.TotalCPU().In(byPages).On("tls").AtMost(20)},
+		Targets: []score.Target{score.TotalCPU().In(byWorker).On("tls").AtMost(1.4), score.TotalCPU().In(byPages).On("tls").AtMost(15)},
 	}
 }
 

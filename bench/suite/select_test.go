@@ -13,7 +13,7 @@ import (
 func TestSelection(t *testing.T) {
 	all := All(Sizes{})
 	for _, c := range []struct{ suites, only, systems, want string }{
-		{"near far", "tls unlink", "", "tls [plain tls]; unlink [up]; "},
+		{"near far", "tls unlink", "", "tls [plain tls unencrypted]; unlink [up]; "},
 		{"near as-it-comes", "as-it-comes", "up", "epochs [up]; walk-after-ttl [up]; "},
 		{"far", "cat rename", "no-worker s3-client", "cat [no-worker s3-client]; rename [no-worker]; "},
 		{"native", "erasure lock", "no-worker", "lock [no-worker]; "},

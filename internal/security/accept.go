@@ -119,10 +119,17 @@ func (t Transport) handshake(tcp *net.TCPConn, m *material, c Caller) (net.Conn,
 	if m.certificate == nil {
 		return nil, c, errors.New("this process has no certificate for TLS")
 	}
-	conn := tls.Server(&batchedConn{Conn: tcp}, &tls.Config{
-		MinVersion: tls.VersionTLS13, Certificates: []tls.Certificate{*m.certificate},
-		ClientAuth: tls.RequestClientCert, SessionTicketsDisabled: true, DynamicRecordSizingDisabled: true,
-	})
+	below := &recordConn{Conn: tcp, batches: &t.s.batches}
+	conn := tls.Server(below, &tls.Config{GetConfigForClient: func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
+		cfg := &tls.Config{
+			MinVersion: tls.VersionTLS13, Certificates: []tls.Certificate{*m.certificate},
+			ClientAuth: tls.RequestClientCert, SessionTicketsDisabled: true, DynamicRecordSizingDisabled: true,
+		}
+		if t.s.leavesUnencrypted(hello) {
+			cfg.NextProtos = []string{unencryptedBulk}
+		}
+		return cfg, nil
+	}})
 	if err := conn.Handshake(); err != nil { //nolint:noctx // the connection is closed after handshakeTimeout
 		return nil, c, t.Refuse(c, "TLS handshake", tcp.LocalAddr().String(), err)
 	}
@@ -137,7 +144,7 @@ func (t Transport) handshake(tcp *net.TCPConn, m *material, c Caller) (net.Conn,
 		}
 	}
 	t.s.conns.add(tcp, tracked{by: m, chain: chain, refused: c.Refused != nil})
-	return tlsConn{conn}, c, nil
+	return newTLSConn(conn, below), c, nil
 }
 
 // peek returns the first byte that a peer sends, and leaves it in the socket.

@@ -3,6 +3,7 @@ package security
 import (
 	"errors"
 	"fmt"
+	"net/netip"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -67,6 +68,10 @@ type Config struct {
 	// this host: root, the server's own, the one who ran sudo, and those in admin_uids, read_uids
 	// and gateway.write_uids. It is for the modes "permissive" and "off": "auto" is always private.
 	Private bool `toml:"private"`
+	// UnencryptedNetworks, on workers, are trusted networks such as "10.0.0.0/16". File data
+	// to and from callers there is not encrypted, which saves CPU time. Callers are still
+	// authenticated by TLS, and their tokens stay encrypted.
+	UnencryptedNetworks []string `toml:"unencrypted_networks"`
 	// LocalRoots are the directories below which file:// under-stores, and the files that
 	// options of under-stores name, must lie while security is on.
 	LocalRoots []string `toml:"local_roots"`
@@ -79,7 +84,7 @@ type Config struct {
 func DefaultConfig() Config {
 	return Config{
 		Mode: Auto, Dir: "~" + homeDir, ReloadInterval: size.Duration(10 * time.Second),
-		LocalUsers: []string{}, AdminUIDs: []int{}, ReadUIDs: []int{}, LocalRoots: []string{},
+		LocalUsers: []string{}, AdminUIDs: []int{}, ReadUIDs: []int{}, UnencryptedNetworks: []string{}, LocalRoots: []string{},
 	}
 }
 
@@ -102,6 +107,11 @@ func (c *Config) Validate() error {
 	for _, entry := range c.LocalUsers {
 		if user, name, _ := strings.Cut(entry, "="); user == "" || access.CheckName(name) != nil {
 			bad("local_users", entry, "USER=NAME")
+		}
+	}
+	for _, network := range c.UnencryptedNetworks {
+		if _, err := netip.ParsePrefix(network); err != nil {
+			bad("unencrypted_networks", network, "a network such as 10.0.0.0/16, or 10.0.0.5/32 for one host")
 		}
 	}
 	for _, root := range c.LocalRoots {

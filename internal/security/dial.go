@@ -88,8 +88,9 @@ func dialAgain(ctx context.Context, peer net.Addr) (*net.TCPConn, error) {
 // offerTLS does the handshake, and closes raw if that fails. answered says that the peer has
 // shown a certificate, right or wrong.
 func (t Transport) offerTLS(ctx context.Context, m *material, raw *net.TCPConn) (_ net.Conn, answered bool, _ error) {
-	conn := tls.Client(&batchedConn{Conn: raw}, &tls.Config{
-		MinVersion:         tls.VersionTLS13,
+	below := &recordConn{Conn: raw, batches: &t.s.batches}
+	conn := tls.Client(below, &tls.Config{
+		MinVersion: tls.VersionTLS13, NextProtos: t.offeredProtocols(), DynamicRecordSizingDisabled: true,
 		InsecureSkipVerify: true, //nolint:gosec // VerifyConnection looks at chain and role, in place of a host name
 		VerifyConnection: func(s tls.ConnectionState) error {
 			answered = true
@@ -108,22 +109,5 @@ func (t Transport) offerTLS(ctx context.Context, m *material, raw *net.TCPConn) 
 		return nil, answered, err
 	}
 	t.s.conns.add(raw, tracked{by: m, chain: conn.ConnectionState().PeerCertificates})
-	return tlsConn{conn}, true, nil
-}
-
-// tlsConn closes without TLS's close_notify, which would wait for a peer that receives nothing.
-// All our protocols notice by themselves when they are cut.
-type tlsConn struct{ *tls.Conn }
-
-func (c tlsConn) Close() error { return c.NetConn().Close() }
-
-// Private reports whether nobody between the two ends can read a connection that Dial or
-// Accept returned: it is TLS, or a Unix socket.
-func Private(c net.Conn) bool {
-	switch c.(type) {
-	case tlsConn, *net.UnixConn:
-		return true
-	default:
-		return false
-	}
+	return newTLSConn(conn, below), true, nil
 }

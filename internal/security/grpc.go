@@ -35,12 +35,13 @@ func (authInfo) AuthType() string { return "millrace" }
 
 func (g grpcCredentials) ClientHandshake(ctx context.Context, _ string, raw net.Conn) (net.Conn, credentials.AuthInfo, error) {
 	conn, err := g.t.secure(ctx, raw)
+	conn = Bulk(conn)
 	return conn, authInfo{Caller{TLS: Private(conn)}}, err
 }
 
 func (g grpcCredentials) ServerHandshake(raw net.Conn) (net.Conn, credentials.AuthInfo, error) {
 	conn, c, err := g.t.Accept(raw)
-	return conn, authInfo{c}, err
+	return Bulk(conn), authInfo{c}, err
 }
 
 func (g grpcCredentials) GetRequestMetadata(ctx context.Context, _ ...string) (map[string]string, error) {

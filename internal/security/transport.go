@@ -27,6 +27,7 @@ type Transport struct {
 	to Role // whom it dials; "" is Master
 
 	relay bool // see Relay
+	bulk  bool // see ForBulk
 }
 
 type state struct {
@@ -37,6 +38,8 @@ type state struct {
 	users map[int]string // Config.LocalUsers, by user ID
 	conns registry
 	now   atomic.Pointer[material] // nil: off
+
+	batches batches
 
 	reloading sync.Mutex
 	said      string // the warnings that were logged last
