@@ -52,7 +52,7 @@ func TestWhatTheNetworkSees(t *testing.T) {
 			own.UnencryptedNetworks = []string{network}
 		}
 		server.Security = securitytest.Open(t, own, security.Worker)
-		s := startServer(t, "tcp", server, digester{oneFile(&testFile{data: read, disk: onDisk(t, read)})})
+		s := startServer(t, "tcp", server, digester{&testHandler{files: map[string]*testFile{"secret path": {data: read, disk: onDisk(t, read)}}}})
 
 		cfg := DefaultClientConfig()
 		cfg.Security, cfg.Token = a.Transport(security.Client, ""), []byte("secret token")

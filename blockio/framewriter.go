@@ -201,6 +201,7 @@ func (w *frameWriter) extendDeadline() {
 // nothing can follow it. Closing wakes the goroutine that reads.
 func (w *frameWriter) fail(err error) error {
 	w.err = errs.Wrap(&errs.Error{Kind: errs.Unavailable, Err: err}, "send", "")
-	_ = w.conn.Close() // the first error is the one that matters
+	// Close waits until the reader has left its system call's callback. The reader may be in here, or wait for our turn.
+	go w.conn.Close()
 	return w.err
 }

@@ -14,6 +14,7 @@ import (
 
 	"millrace/block"
 	"millrace/internal/errs"
+	"millrace/internal/must"
 	"millrace/internal/protocol"
 )
 
@@ -232,5 +233,20 @@ func TestPromptPeerDoesNotReceive(t *testing.T) {
 			}
 			_, _ = io.Copy(io.Discard, nc)
 		})
+	}
+}
+
+// The reader sends the answers that wait before it waits itself. If that fails, its read ends.
+func TestFailedPushEndsTheRead(t *testing.T) {
+	l, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0")
+	must.OK(t, err)
+	defer l.Close()
+	nc, err := new(net.Dialer).DialContext(t.Context(), "tcp", l.Addr().String())
+	must.OK(t, err)
+	must.OK(t, nc.(*net.TCPConn).CloseWrite())
+	w := newFrameWriter(nc, time.Minute, func(int64) {})
+	w.endLater(PriorityRead, &answer{})
+	if _, err := newSource(nc, w.push).Read(make([]byte, 1)); !errors.Is(err, net.ErrClosed) {
+		t.Errorf("the read: %v", err)
 	}
 }

@@ -317,7 +317,8 @@ func (c *serverConn) prepare(ctx context.Context, r *request) error {
 // connection is an error; what is wrong with the request becomes its answer.
 func (c *serverConn) payload(ctx context.Context, r *request) error {
 	h := &r.head
-	if r.refuse = c.unsupported(h); h.Op == opWrite {
+	r.refuse = c.unsupported(h)
+	if h.Op == opWrite { // also a refused one, whose data may come past TLS
 		return c.receiveWrite(ctx, r)
 	}
 	if r.refuse != nil {

@@ -144,7 +144,7 @@ func keyDocs() map[string]string {
 		"security.read_uids":               "read_uids are the numeric IDs of further users of this host who may read and load without a certificate or token. -1 stands for all users.",
 		"security.reload_interval":         "reload_interval is how often these files are looked at. Changes are taken over without a restart.",
 		"security.token_file":              "token_file holds a token of `millrace tokens create`, which tools, mounts and gateways then use whatever is in dir. Empty: none.",
-		"security.unencrypted_networks":    "unencrypted_networks, on workers, are trusted networks such as \"10.0.0.0/16\". File data to and from callers there is not encrypted, which saves CPU time. Callers are still authenticated by TLS, and their tokens stay encrypted.",
+		"security.unencrypted_networks":    "unencrypted_networks, on workers, are trusted networks such as \"10.0.0.0/16\". File data to and from callers there is not encrypted, which saves CPU time, and lets others on that network read and change it. Callers are still authenticated by TLS, and tokens stay encrypted.",
 		"tracing":                          "OpenTelemetry traces of reads; see docs/monitoring.md.",
 		"tracing.endpoint":                 "endpoint is the URL of a collector that takes OTLP over HTTP, such as \"http://127.0.0.1:4318\". Set it for mounts and workers. Headers, such as one with a key, come from OTEL_EXPORTER_OTLP_HEADERS. Empty: tracing is off.",
 		"tracing.sample_share":             "sample_share is the part of its opens and reads that a mount traces, from 0 to 1. Workers follow the mount's choice.",

@@ -22,7 +22,7 @@ func (t Transport) ForBulk() Transport {
 // the worker has the caller in Config.UnencryptedNetworks, and otherwise c. Nothing may be read
 // from c while the next bytes are those of the Socket.
 func Bulk(c net.Conn) net.Conn {
-	if t, ok := c.(*TLSConn); ok && !t.below.readAhead {
+	if t, ok := c.(*TLSConn); ok && t.unencrypted {
 		return t.below.Conn
 	}
 	return c

@@ -69,8 +69,8 @@ type Config struct {
 	// and gateway.write_uids. It is for the modes "permissive" and "off": "auto" is always private.
 	Private bool `toml:"private"`
 	// UnencryptedNetworks, on workers, are trusted networks such as "10.0.0.0/16". File data
-	// to and from callers there is not encrypted, which saves CPU time. Callers are still
-	// authenticated by TLS, and their tokens stay encrypted.
+	// to and from callers there is not encrypted, which saves CPU time, and lets others on
+	// that network read and change it. Callers are still authenticated by TLS, and tokens stay encrypted.
 	UnencryptedNetworks []string `toml:"unencrypted_networks"`
 	// LocalRoots are the directories below which file:// under-stores, and the files that
 	// options of under-stores name, must lie while security is on.

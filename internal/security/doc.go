@@ -16,6 +16,8 @@
 // A caller without an identity is known by uid if it is on this host: see Caller.User. Servers must
 // call its Admit before they serve a caller who has shown no certificate, token or key.
 //
+// A worker may agree in the handshake to leave file data unencrypted: see Bulk.
+//
 // Invariants:
 //   - A token is sent over TLS alone, and only to a verified master.
 //   - What a master asks for a caller of its HTTP API never has the master's own rights: see Relay.

@@ -41,7 +41,9 @@ func (g grpcCredentials) ClientHandshake(ctx context.Context, _ string, raw net.
 
 func (g grpcCredentials) ServerHandshake(raw net.Conn) (net.Conn, credentials.AuthInfo, error) {
 	conn, c, err := g.t.Accept(raw)
-	return Bulk(conn), authInfo{c}, err
+	conn = Bulk(conn)
+	c.TLS = c.TLS && Private(conn)
+	return conn, authInfo{c}, err
 }
 
 func (g grpcCredentials) GetRequestMetadata(ctx context.Context, _ ...string) (map[string]string, error) {

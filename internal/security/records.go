@@ -21,7 +21,8 @@ const (
 	batchSize = 257 << 10
 )
 
-// batches are the buffers of a Transport. A connection holds one only while bytes are in it.
+// batches are the buffers of a Transport. A connection holds one while bytes are in it, or a
+// blocking Read waits for the rest of a long message.
 type batches struct{ free sync.Pool }
 
 func (b *batches) get() *bytes.Buffer {

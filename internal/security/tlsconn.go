@@ -11,13 +11,15 @@ import (
 type TLSConn struct {
 	*tls.Conn
 
-	below *recordConn
+	below       *recordConn
+	unencrypted bool // see Bulk
 }
 
 // newTLSConn takes a tls.Client or tls.Server over a recordConn, after its handshake.
 func newTLSConn(conn *tls.Conn, below *recordConn) *TLSConn {
-	below.readAhead = conn.ConnectionState().NegotiatedProtocol != unencryptedBulk
-	return &TLSConn{conn, below}
+	unencrypted := conn.ConnectionState().NegotiatedProtocol == unencryptedBulk
+	below.readAhead = !unencrypted
+	return &TLSConn{conn, below, unencrypted}
 }
 
 // Close sends no close_notify, which would wait for a peer that receives nothing. All our

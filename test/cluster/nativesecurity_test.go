@@ -12,6 +12,7 @@ import (
 	"millrace/api"
 	"millrace/api/wire"
 	"millrace/client"
+	"millrace/internal/errs"
 	"millrace/internal/must"
 	"millrace/internal/rpcconn"
 	"millrace/internal/security"
@@ -49,6 +50,36 @@ func TestNativeGrants(t *testing.T) {
 	t.Run("locks", g.holdForLocks)
 	t.Run("pins", g.holdForPins)
 	t.Run("leases", g.holdForLeases)
+}
+
+// With unencrypted_networks, files are written, replicated and read past TLS, and grants still apply.
+func TestUnencryptedNetwork(t *testing.T) {
+	t.Parallel()
+	n := prepareNative(t, 1, 3, func(cfg *Config) {
+		cfg.Secure, cfg.Env = true, append(cfg.Env, "MILLRACE_SECURITY_UNENCRYPTED_NETWORKS=127.0.0.0/8")
+	}).begin(t, "copies=2")
+	conn, err := n.Admin.ForBulk().Dial(bounded(t), "tcp", n.Workers()[0].Address("data"))
+	must.OK(t, err)
+	defer conn.Close()
+	if security.Private(security.Bulk(conn)) {
+		t.Error("the worker encrypts file data")
+	}
+	n.run(t, "access", "grant", "ann", "write", "/scratch/ann")
+	n.run(t, "mkdir", "/scratch/ann")
+	dir, err := n.User(t.Context(), "ann")
+	must.OK(t, err)
+	ann := n.on(t, 0, func(cfg *client.Config) {
+		cfg.HostID = "elsewhere"
+		must.OK(t, cfg.Secure(dir, slog.New(slog.DiscardHandler)))
+	})
+	want := content("f", 5<<20+1)
+	must.OK(t, writeWhole(bounded(t), ann, "/scratch/ann/f", want))
+	for _, c := range []*client.Client{ann, n.on(t, 0), n.on(t, 1), n.on(t, 2)} {
+		must.OK(t, readWhole(bounded(t), c, "/scratch/ann/f", int64(len(want))))
+	}
+	if err := writeWhole(bounded(t), ann, "/scratch/f", want); !errors.Is(err, errs.Permission) {
+		t.Errorf("outside the grant: %v", err)
+	}
 }
 
 func (g granted) holdForPins(t *testing.T) {
