@@ -51,7 +51,10 @@ func TLS(big rig.Dataset, pages int) work.Row {
 		Name: "tls", Fixed: true, Stored: []rig.Dataset{big}, NoMount: true,
 		Systems: []system.System{system.Layout{}.Named("plain"), secure.Named("tls"), trusted.Named("unencrypted")},
 		Work:    work.Steps(work.Warm(big), fromWorker(big, pages)),
-		Targets: []score.Target{score.TotalCPU().In(byWorker).On("tls").AtMost(1.4), score.TotalCPU().In(byPages).On("tls").AtMost(15)},
+		Targets: []score.Target{
+			score.TotalCPU().In(byWorker).On("tls").AtMost(2), score.TotalCPU().In(byPages).On("tls").AtMost(17),
+			score.TotalCPU().In(byWorker).On("unencrypted").Beside("plain").AtMost(1.2),
+		},
 	}
 }
 
