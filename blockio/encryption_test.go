@@ -42,7 +42,7 @@ func tap(t *testing.T, server string) (address string, seen func() []byte) {
 	return l.Addr().String(), func() []byte { wg.Wait(); return append(up.Bytes(), down.Bytes()...) }
 }
 
-// Only file data is ever unencrypted, and only for callers in the worker's list.
+// Requests and tokens are always encrypted, and file data is, except for callers in the worker's list.
 func TestWhatTheNetworkSees(t *testing.T) {
 	a := securitytest.New(t)
 	read, written := bytes.Repeat([]byte("read data "), 70_000), bytes.Repeat([]byte("written data "), 30_000)

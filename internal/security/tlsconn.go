@@ -77,8 +77,8 @@ func Socket(c net.Conn) net.Conn {
 	return c
 }
 
-// Private reports whether nobody between the two ends can read a connection that Dial or
-// Accept returned: it is TLS, or a Unix socket.
+// Private reports whether nobody between the two ends can read what is written to c, which Dial or
+// Accept returned: it is TLS, or a Unix socket. That does not hold for what is written to Bulk(c).
 func Private(c net.Conn) bool {
 	switch c.(type) {
 	case *TLSConn, *net.UnixConn:
