@@ -233,7 +233,7 @@ pictures: build $(NODE_TOOLS) ## the README's drawing and screenshot, and all pa
 
 BENCH := build bin/bench $(TOOLS)/versitygw
 
-.PHONY: bin/bench bench bench-cluster bench-training bench-far bench-clouds bench-peers bench-writes bench-copies bench-hadoop bench-native
+.PHONY: bin/bench bench bench-cluster bench-remote bench-training bench-far bench-clouds bench-peers bench-writes bench-copies bench-hadoop bench-native
 bin/bench:
 	$(GO) build -o $@ ./bench
 
@@ -242,6 +242,9 @@ bench: $(BENCH) ## one host's figures beside the targets (BENCH_FLAGS='-only as-
 
 bench-cluster: $(BENCH) ## reading across hosts, in each layout (BENCH_FLAGS='-only cat -host-delay 250us -host-rate 120MiB')
 	exec bin/bench -suite cluster -json bench/out/cluster.json $(BENCH_FLAGS)
+
+bench-remote: $(BENCH) ## data that is cached on other hosts beside a bare mount, without TLS and with it (BENCH_FLAGS='-only 2.8MB')
+	exec bin/bench -suite remote -json bench/out/remote.json $(BENCH_FLAGS)
 
 bench-training: $(BENCH) ## a PyTorch loader's accelerator utilization, and loading safetensors, on four hosts
 	exec bin/bench -suite training -json bench/out/training.json $(BENCH_FLAGS)

@@ -1,13 +1,13 @@
-// Package barefuse mounts a directory through go-fuse's raw API with as little
-// in between as there can be: it is what the mount is compared with. Files are
-// handed to the kernel (passthrough) or read into go-fuse's buffer (copy).
+// Package barefuse mounts a directory through go-fuse's raw API with as little in between as there
+// can be: it is what the mount is compared with. It has no versions, retries or access control.
 //
-//	bench barefuse passthrough|copy DIRECTORY MOUNTPOINT
+//	bench barefuse passthrough DIRECTORY MOUNTPOINT     the kernel reads the files
+//	bench barefuse copy DIRECTORY MOUNTPOINT            this process does
+//	bench barefuse remote DIRECTORY MOUNTPOINT URL      it asks a server for the bytes
+//	bench barefuse serve DIRECTORY URL                  that server, at tcp://IP:PORT or tls://IP:PORT
 //
-// It unmounts when it is asked to end.
-// What is in the directory is looked at once, at the start; node IDs are
-// numbers of a table, and names and attributes stand for an hour. It needs
-// root.
+// The directory is listed once, at the start. Node IDs are the numbers of a table, and names and
+// attributes are valid for an hour. A mount needs root, and unmounts when it is asked to end.
 package barefuse
 
 import (
@@ -22,20 +22,34 @@ import (
 // Command is the first argument that makes the benchmark call Main.
 const Command = "barefuse"
 
-// Main serves the mount.
+var errUsage = errors.New("usage: barefuse passthrough|copy DIRECTORY MOUNTPOINT, remote DIRECTORY MOUNTPOINT URL, or serve DIRECTORY URL")
+
+// Main runs a mount or a server.
 func Main(ctx context.Context, args []string) error {
-	if len(args) != 3 || args[0] != "passthrough" && args[0] != "copy" {
-		return errors.New("usage: barefuse passthrough|copy DIRECTORY MOUNTPOINT")
+	if len(args) < 3 {
+		return errUsage
 	}
-	fs, err := newTree(args[1], args[0] == "passthrough")
+	t, err := newTree(args[1])
 	if err != nil {
 		return err
 	}
-	server, err := gofuse.NewServer(fs, args[2], &gofuse.MountOptions{
-		Name: "barefuse", FsName: args[1],
+	switch mode := args[0]; {
+	case mode == "serve" && len(args) == 3:
+		return serve(ctx, t, args[2])
+	case mode == "remote" && len(args) == 4:
+		return mount(ctx, newRemote(t, args[3]), args[2])
+	case (mode == "passthrough" || mode == "copy") && len(args) == 3:
+		return mount(ctx, &local{tree: t, passthrough: mode == "passthrough"}, args[2])
+	}
+	return errUsage
+}
+
+func mount(ctx context.Context, fs gofuse.RawFileSystem, point string) error {
+	server, err := gofuse.NewServer(fs, point, &gofuse.MountOptions{
+		Name: Command, FsName: Command,
 		MaxBackground:            64,
-		MaxWrite:                 1 << 20,
-		MaxReadAhead:             1 << 20,
+		MaxWrite:                 maxRead,
+		MaxReadAhead:             maxRead,
 		IgnoreSecurityLabels:     true,
 		ExplicitDataCacheControl: true,
 		DirectMountStrict:        true,

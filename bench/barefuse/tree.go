@@ -3,37 +3,29 @@ package barefuse
 import (
 	"os"
 	"path/filepath"
-	"sync"
 	"syscall"
 	"time"
 
 	gofuse "github.com/hanwen/go-fuse/v2/fuse"
-	"golang.org/x/sys/unix"
 )
 
 // timeout is how long the kernel may use names and attributes.
 const timeout = time.Hour
 
-// tree is the directory as it was at the start.
+// tree has the names and attributes of a directory as it was at the start. The same directory gives
+// the same IDs in every process.
 type tree struct {
 	gofuse.RawFileSystem
 
-	passthrough bool
-	server      *gofuse.Server
-	nodes       []*node // by ID - 1
+	nodes []*node // by ID - 1
 }
 
-// node is a file or a directory; only opening changes.
+// node is a file or a directory.
 type node struct {
 	path     string
 	attr     gofuse.Attr
 	children []child // of a directory
 	byName   map[string]uint64
-
-	mu      sync.Mutex
-	fd      int // of a file that is open
-	backing int32
-	opens   int
 }
 
 type child struct {
@@ -41,8 +33,8 @@ type child struct {
 	id   uint64
 }
 
-func newTree(root string, passthrough bool) (*tree, error) {
-	t := &tree{RawFileSystem: gofuse.NewDefaultRawFileSystem(), passthrough: passthrough}
+func newTree(root string) (*tree, error) {
+	t := &tree{RawFileSystem: gofuse.NewDefaultRawFileSystem()}
 	_, err := t.add(root)
 	return t, err
 }
@@ -78,9 +70,6 @@ func (t *tree) add(path string) (uint64, error) {
 	}
 	return id, nil
 }
-
-// Init implements gofuse.RawFileSystem.
-func (t *tree) Init(s *gofuse.Server) { t.server = s }
 
 // Lookup implements gofuse.RawFileSystem.
 func (t *tree) Lookup(_ <-chan struct{}, header *gofuse.InHeader, name string, out *gofuse.EntryOut) gofuse.Status {
@@ -137,56 +126,4 @@ func (t *tree) list(in *gofuse.ReadIn, add func(gofuse.DirEntry, uint64) bool) g
 		}
 	}
 	return gofuse.OK
-}
-
-// Open implements gofuse.RawFileSystem. All opens of a file share one
-// descriptor and, with passthrough, one backing ID, as the kernel wants it.
-func (t *tree) Open(_ <-chan struct{}, in *gofuse.OpenIn, out *gofuse.OpenOut) gofuse.Status {
-	n := t.nodes[in.NodeId-1]
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	if n.opens == 0 {
-		fd, err := unix.Open(n.path, unix.O_RDONLY|unix.O_CLOEXEC|unix.O_NOATIME, 0)
-		if err != nil {
-			return gofuse.ToStatus(err)
-		}
-		n.fd = fd
-		if t.passthrough {
-			id, errno := t.server.RegisterBackingFd(&gofuse.BackingMap{Fd: int32(fd)})
-			if errno != 0 {
-				_ = unix.Close(fd)
-				return gofuse.Status(errno)
-			}
-			n.backing = id
-		}
-	}
-	n.opens++
-	if out.OpenFlags = gofuse.FOPEN_NOFLUSH; t.passthrough {
-		out.OpenFlags |= gofuse.FOPEN_PASSTHROUGH
-		out.BackingID = n.backing
-	}
-	return gofuse.OK
-}
-
-// Read implements gofuse.RawFileSystem.
-func (t *tree) Read(_ <-chan struct{}, in *gofuse.ReadIn, buf []byte) (gofuse.ReadResult, gofuse.Status) {
-	k, err := unix.Pread(t.nodes[in.NodeId-1].fd, buf, int64(in.Offset))
-	if err != nil {
-		return nil, gofuse.ToStatus(err)
-	}
-	return gofuse.ReadResultData(buf[:k]), gofuse.OK
-}
-
-// Release implements gofuse.RawFileSystem.
-func (t *tree) Release(_ <-chan struct{}, in *gofuse.ReleaseIn) {
-	n := t.nodes[in.NodeId-1]
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	if n.opens--; n.opens > 0 {
-		return
-	}
-	if t.passthrough {
-		_ = t.server.UnregisterBackingFd(n.backing)
-	}
-	_ = unix.Close(n.fd)
 }

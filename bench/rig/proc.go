@@ -9,6 +9,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/prometheus/procfs"
 	"golang.org/x/sys/unix"
 )
 
@@ -22,6 +23,18 @@ func CPU(pid int) (time.Duration, error) {
 		return 0, fmt.Errorf("CPU clock of process %d: %w", pid, err)
 	}
 	return time.Duration(t.Nano()), nil
+}
+
+// MachineCPU returns the time for which the machine's processors have been busy so far, with kernel
+// threads and interrupts. The kernel samples it at each tick, and reports it in steps of 10 ms.
+func MachineCPU() (time.Duration, error) {
+	proc, err := procfs.NewDefaultFS()
+	if err != nil {
+		return 0, err
+	}
+	stat, err := proc.Stat()
+	all := stat.CPUTotal
+	return time.Duration((all.User + all.Nice + all.System + all.IRQ + all.SoftIRQ) * float64(time.Second)), err
 }
 
 // PeakRSS returns the most memory that a process held so far, in bytes.

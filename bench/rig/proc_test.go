@@ -33,6 +33,18 @@ func TestCPU(t *testing.T) {
 	}
 }
 
+func TestMachineCPUIncludesOtherProcesses(t *testing.T) {
+	before, err := MachineCPU()
+	must.OK(t, err)
+	self := selfCPU(t)
+	_ = exec.CommandContext(t.Context(), "sh", "-c", "ulimit -t 1; while :; do :; done").Run() // the limit kills it
+	after, err := MachineCPU()
+	must.OK(t, err)
+	if grown := after - before - (selfCPU(t) - self); grown < time.Second/2 {
+		t.Errorf("another process has used a second, and the machine's CPU grew by %v", grown)
+	}
+}
+
 func mustCPU(t *testing.T, pid int) time.Duration {
 	t.Helper()
 	d, err := CPU(pid)

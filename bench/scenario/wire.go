@@ -33,27 +33,26 @@ func Wire(big rig.Dataset, pages int) work.Row {
 			work.Untimed(sendfile(big, false)), work.Phase(bySendfile, sendfile(big, false)), work.Phase(bySummedSendfile, sendfile(big, true)),
 			work.Warm(big), fromWorker(big, pages)),
 		Targets: []score.Target{
-			score.TotalCPU().In(byWorker).BesidePhase(bySendfile).AtMost(1.2),
-			score.TotalCPU().In(byWorker).On("loopback").BesidePhase(bySummedSendfile).AtMost(1.2),
-			score.TotalCPU().In(byPages).On("loopback").AtMost(12),
+			score.MachineCPU().In(byWorker).BesidePhase(bySendfile).AtMost(1.2),
+			score.MachineCPU().In(byWorker).On("loopback").BesidePhase(bySummedSendfile).AtMost(1.2),
+			score.MachineCPU().In(byPages).On("loopback").AtMost(12),
 		},
 	}
 }
 
 // TLS measures that connection without security, with it, and with file data left unencrypted.
 func TLS(big rig.Dataset, pages int) work.Row {
-	secure := system.Layout{Configure: func(cfg *harness.Config) error { cfg.Secure = true; return nil }}
-	trusted := system.Layout{Configure: func(cfg *harness.Config) error {
-		cfg.Secure, cfg.Env = true, append(cfg.Env, "MILLRACE_SECURITY_UNENCRYPTED_NETWORKS=127.0.0.0/8")
+	trusted := system.Layout{TLS: true, Configure: func(cfg *harness.Config) error {
+		cfg.Env = append(cfg.Env, "MILLRACE_SECURITY_UNENCRYPTED_NETWORKS=127.0.0.0/8")
 		return nil
 	}}
 	return work.Row{
 		Name: "tls", Fixed: true, Stored: []rig.Dataset{big}, NoMount: true,
-		Systems: []system.System{system.Layout{}.Named("plain"), secure.Named("tls"), trusted.Named("unencrypted")},
+		Systems: []system.System{system.Layout{}.Named("plain"), system.Layout{TLS: true}.Named("tls"), trusted.Named("unencrypted")},
 		Work:    work.Steps(work.Warm(big), fromWorker(big, pages)),
 		Targets: []score.Target{
-			score.TotalCPU().In(byWorker).On("tls").AtMost(2), score.TotalCPU().In(byPages).On("tls").AtMost(17),
-			score.TotalCPU().In(byWorker).On("unencrypted").Beside("plain").AtMost(1.2),
+			score.MachineCPU().In(byWorker).On("tls").AtMost(2), score.MachineCPU().In(byPages).On("tls").AtMost(17),
+			score.MachineCPU().In(byWorker).On("unencrypted").Beside("plain").AtMost(1.2),
 		},
 	}
 }

@@ -23,7 +23,7 @@ func (r *Results) Print(w io.Writer) error {
 		findings = append(findings, []string{f.Work(), f.Who(), f.What, f.Measured, f.Target, f.Verdict})
 	}
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
-	printTable(t, "rate\trange\twall s\tCPU\tall CPU s\tGET\tHEAD\tLIST\tPUT\tother\tMiB: fetched\tsent\twritten\tmemory", totals)
+	printTable(t, "rate\trange\twall s\tCPU\tmachine's CPU\tGET\tHEAD\tLIST\tPUT\tother\tMiB: fetched\tsent\twritten\tmemory", totals)
 	printTable(t, "what\tby process or host", parts)
 	printTable(t, "median\trange", figures)
 	printTable(t, "what\tmeasured\ttarget\tverdict", findings)
@@ -55,11 +55,13 @@ func (s *Series) totals() []string {
 		}
 		return "-"
 	}
-	cpu := "-"
-	if cost, unit := s.cost(Sample.cpu); cost > 0 {
-		cpu = figure(cost) + " " + unit
+	cost := func(of func(Sample) float64) string {
+		if cost, unit := s.cost(of); cost > 0 {
+			return figure(cost) + " " + unit
+		}
+		return "-"
 	}
-	cells := append(s.cells(Sample.rate, s.Unit+"/s"), figure(s.median(Sample.seconds)), cpu, figure(s.median(Sample.totalCPU)))
+	cells := append(s.cells(Sample.rate, s.Unit+"/s"), figure(s.median(Sample.seconds)), cost(Sample.cpu), cost(Sample.machineCPU))
 	for _, counter := range []string{Gets, Heads, Lists, Puts, Others} {
 		cells = append(cells, whole(func(s Sample) float64 { return float64(s.Bucket[counter]) }))
 	}
@@ -82,9 +84,15 @@ func (s *Series) parts() (lines [][]string) {
 		}
 	}
 	processes := slices.Sorted(maps.Keys(s.Samples[0].Processes))
-	total, unit := s.cost(Sample.totalCPU)
-	list("CPU, "+unit, processes, total/100, func(name string) float64 {
-		cost, _ := s.cost(func(s Sample) float64 { return s.Processes[name].CPU })
+	const rest = "the rest"
+	total, unit := s.cost(Sample.machineCPU)
+	list("CPU, "+unit, append(processes, rest), total/100, func(name string) float64 {
+		cost, _ := s.cost(func(s Sample) float64 {
+			if name == rest {
+				return s.machineCPU() - s.processesCPU()
+			}
+			return s.Processes[name].CPU
+		})
 		return cost
 	})
 	list("written, MiB", processes, 1, func(name string) float64 {

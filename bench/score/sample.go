@@ -25,6 +25,8 @@ type Usage struct {
 
 // Counters are what a system and its surroundings have used.
 type Counters struct {
+	MachineCPU float64 `json:"machine_cpu_seconds,omitempty"`
+
 	Processes map[string]Usage `json:"processes,omitempty"`
 	Sent      map[string]int64 `json:"sent_bytes,omitempty"` // by host
 	Bucket    map[string]int64 `json:"bucket,omitempty"`
@@ -33,6 +35,7 @@ type Counters struct {
 // Since returns the growth from earlier counters. A process that has ended meanwhile is left out.
 func (c Counters) Since(before Counters) Counters {
 	grown := Counters{Processes: map[string]Usage{}, Sent: growth(c.Sent, before.Sent), Bucket: growth(c.Bucket, before.Bucket)}
+	grown.MachineCPU = c.MachineCPU - before.MachineCPU
 	for name, u := range c.Processes {
 		u.CPU -= before.Processes[name].CPU
 		u.Written -= before.Processes[name].Written
@@ -79,7 +82,11 @@ func (s Sample) cpu() float64     { return s.system().CPU }
 func (s Sample) written() float64 { return mib(s.system().Written) }
 func (s Sample) peak() float64    { return mib(s.system().Peak) }
 
-func (s Sample) totalCPU() (sum float64) {
+// machineCPU is that of the whole machine. The kernel's figure is a sample, which may miss short work
+// that the processes' own clocks have counted.
+func (s Sample) machineCPU() float64 { return max(s.MachineCPU, s.processesCPU()) }
+
+func (s Sample) processesCPU() (sum float64) {
 	for _, u := range s.Processes {
 		sum += u.CPU
 	}

@@ -13,7 +13,7 @@ import (
 // run is a sample of one GiB.
 func run(seconds, cpu float64, gets int64) Sample {
 	return Sample{
-		Amount: 1024, Seconds: seconds,
+		Amount: 1024, Seconds: seconds, MachineCPU: 2 * (cpu + 6),
 		Processes: map[string]Usage{"mount": {CPU: cpu, Peak: 1 << 20}, "worker": {CPU: 1, Written: 512 << 20, Peak: gets << 20}, "s3": {CPU: 5, Written: 2 << 20, External: true}},
 		Sent:      map[string]int64{"a": 1 << 30, "b": 3 << 30},
 		Bucket:    map[string]int64{Gets: gets, Fetched: 1 << 30},
@@ -56,7 +56,7 @@ func TestTimesAreJudgedByMediansAndCountsByTheWorstRun(t *testing.T) {
 		{Rate().On("absent").AtMost(1), "-: not measured"},
 		{Seconds().In("warm").AtMost(1), "1 s: met"},
 		{CPU().AtMost(2.5), "2 s/GiB: met"},
-		{TotalCPU().AtMost(2.5), "7 s/GiB: MISSED"},
+		{MachineCPU().AtMost(2.5), "14 s/GiB: MISSED"},
 		{ProcessCPU("worker").AtMost(1), "1 s/GiB: met"},
 		{ProcessCPU("absent").AtMost(1), "-: not measured"},
 		{Memory().AtMost(1025), "1026 MiB: MISSED"},
@@ -80,6 +80,16 @@ func TestTrafficThatNobodyCountedMeetsNoTarget(t *testing.T) {
 	}
 }
 
+func TestTheMachineUsesNoLessThanItsProcesses(t *testing.T) {
+	var r Results
+	short := run(1, 1, 0)
+	short.MachineCPU = 0
+	add(&r, Key{Row: "cat", System: "up"}, Ours, short)
+	if got := verdicts(r, MachineCPU().AtMost(1)); got[0] != "7 s/GiB: MISSED" {
+		t.Error(got)
+	}
+}
+
 func TestEachBuildIsComparedWithItself(t *testing.T) {
 	var r Results
 	for i, build := range []string{"old", "new"} {
@@ -93,7 +103,7 @@ func TestEachBuildIsComparedWithItself(t *testing.T) {
 
 func TestCountersGrowButPeaksStay(t *testing.T) {
 	got := run(0, 3, 7).Since(run(0, 1, 2).Counters)
-	if got.Processes["mount"].CPU != 2 || got.Processes["worker"] != (Usage{Peak: 7 << 20}) || got.Bucket[Gets] != 5 || got.Sent["b"] != 0 {
+	if got.MachineCPU != 4 || got.Processes["mount"].CPU != 2 || got.Processes["worker"] != (Usage{Peak: 7 << 20}) || got.Bucket[Gets] != 5 || got.Sent["b"] != 0 {
 		t.Errorf("%+v", got)
 	}
 }
@@ -106,11 +116,11 @@ func TestPrint(t *testing.T) {
 	var got strings.Builder
 	must.OK(t, r.Print(&got))
 	const want = `
-work  system  rate       range       wall s  CPU      all CPU s  GET  HEAD  LIST  PUT  other  MiB: fetched  sent  written  memory
-cat   up      256 MiB/s  128 to 512  4       3 s/GiB  8          9    -     -     -    -      1024          4096  512      10
+work  system  rate       range       wall s  CPU      machine's CPU  GET  HEAD  LIST  PUT  other  MiB: fetched  sent  written  memory
+cat   up      256 MiB/s  128 to 512  4       3 s/GiB  16 s/GiB       9    -     -     -    -      1024          4096  512      10
 
 work  system  what          by process or host
-cat   up      CPU, s/GiB    mount 2, s3 5, worker 1
+cat   up      CPU, s/GiB    mount 2, s3 5, worker 1, the rest 8
 cat   up      written, MiB  s3 2, worker 512
 cat   up      sent, MiB     a 1024, b 3072
 

@@ -31,8 +31,8 @@ func Rate() Target {
 // CPU is the median CPU time of the system's processes: seconds for a GiB, or microseconds for an operation.
 func CPU() Target { return costTarget("CPU", Sample.cpu) }
 
-// TotalCPU is CPU with the external processes, such as a client in the benchmark itself.
-func TotalCPU() Target { return costTarget("CPU of all processes", Sample.totalCPU) }
+// MachineCPU is CPU for the whole machine: also the readers, kernel threads and interrupts.
+func MachineCPU() Target { return costTarget("CPU of the machine", Sample.machineCPU) }
 
 // ProcessCPU is CPU for one process.
 func ProcessCPU(name string) Target {

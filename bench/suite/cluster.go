@@ -21,6 +21,8 @@ const (
 	fourHosts     = "four-hosts"     // four workers, one of them on the reader's host
 	noWorker      = "no-worker"      // four workers, none of them there
 	smallCaches   = "small-caches"   // four-hosts, with data of three times a host's cache
+
+	withTLS = "-tls" // after the name of a system that is otherwise the same
 )
 
 func layouts() systems {
@@ -31,6 +33,10 @@ func layouts() systems {
 		system.Layout{Workers: 4, Apart: true}.Named(noWorker),
 		system.Layout{Workers: 4, CacheShare: 1.0 / 3}.Named(smallCaches),
 	}
+}
+
+func fourHostsTLS() system.System {
+	return system.Layout{Workers: 4, TLS: true}.Named(fourHosts + withTLS)
 }
 
 // fourOwners is for one file that fits on each host, but is above whole_file_limit.

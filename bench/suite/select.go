@@ -15,7 +15,7 @@ import (
 
 // Catalog returns the systems that can stand in for those of a row.
 func Catalog() []system.System {
-	return withPeers(append(layouts(), released(oneHost), released(noPassthrough), up(), system.Disk(), system.Tmpfs())...)
+	return withPeers(append(layouts(), fourHostsTLS(), noWorkerTLS(), released(oneHost), released(noPassthrough), up(), system.Disk(), system.Tmpfs())...)
 }
 
 // Selection is a part of all suites, and changes to it.

@@ -29,6 +29,7 @@ func All(s Sizes) []Suite {
 		{"far", "the same with a distant bucket and empty caches", far(s)},
 		{"clouds", "cold reads of distant emulators of Azure and Google Cloud Storage", clouds(s)},
 		{"cluster", "reading across hosts, in each layout", cluster(s)},
+		{"remote", "data that is cached on other hosts, beside a bare mount", remote(s)},
 		{"training", "PyTorch on four hosts: a data loader, and loading a model", training(s)},
 		{"peers", "the reads of near on other file systems", peers(s)},
 		{"through", "write=through to a nearby bucket, and the first read afterwards", through(s)},

@@ -11,20 +11,23 @@ import (
 func training(s Sizes) []work.Row {
 	const epochs = 3
 	images, model := s.small(), rig.Model(s.bytes(2*size.GiB))
-	row := func(name string, d rig.Dataset, w work.Workload, want ...score.Target) work.Row {
+	row := func(name string, d rig.Dataset, w work.Workload, more systems, want ...score.Target) work.Row {
 		needs := distant(d)
 		needs.Readers = 4
 		return work.Row{
 			Name: name, Needs: needs, DropCaches: true, Work: w, Targets: want,
-			Systems: systems{layout(fourHosts), system.JuiceFS("juicefs"), system.Disk()},
+			Systems: append(systems{fourHostsTLS(), system.JuiceFS("juicefs"), system.Disk()}, more...),
 		}
 	}
-	var busy targets
+	written := score.BytesWritten(images.Bytes())
+	want := targets{written.In(work.EpochPhase(1)).AtMost(1.1)}
 	for epoch := 2; epoch <= epochs; epoch++ {
-		busy = append(busy, score.Median().In(work.Utilization(epoch)).AtLeast(97))
+		phase := work.EpochPhase(epoch)
+		want = append(want, score.Median().In(work.Utilization(epoch)).AtLeast(97),
+			score.CPU().In(phase).Beside(bareRemote+withTLS).AtMost(1.5), written.In(phase).AtMost(0.02))
 	}
 	return []work.Row{
-		row("loader", images, work.Train(images, epochs), busy...),
-		row("safetensors", model, work.LoadModel(model, "cold", "warm"), score.BytesFetched(model.Bytes()).In("cold").AtMost(1.02)),
+		row("loader", images, work.Train(images, epochs), systems{bareRemoteTLS()}, want...),
+		row("safetensors", model, work.LoadModel(model, "cold", "warm"), nil, score.BytesFetched(model.Bytes()).In("cold").AtMost(1.02)),
 	}
 }

@@ -3,11 +3,16 @@ package system
 import (
 	"context"
 	"errors"
+	"fmt"
+	"net"
 	"os"
+	"path/filepath"
 
 	"millrace/bench/barefuse"
 	"millrace/bench/rig"
 	"millrace/bench/score"
+	"millrace/launch/process"
+	"millrace/test/harness"
 )
 
 // The names of the baselines.
@@ -55,6 +60,54 @@ func BareFUSE(name, mode string, files System) System {
 		in.Roots = nil
 		return in.mount(ctx, self, func(point, _ string) []string { return []string{barefuse.Command, mode, source, point} })
 	}}
+}
+
+// BareRemote is a bare mount for each reader, whose bytes are with a bare server. Each has a host, as
+// in a Layout with Apart. scheme is "tcp" or "tls".
+func BareRemote(name, scheme string) System {
+	return System{Name: name, Kind: score.Baseline, start: func(ctx context.Context, in *Instance) error {
+		self, err := os.Executable()
+		if err := errors.Join(err, Disk().start(ctx, in)); err != nil {
+			return err
+		}
+		source := in.Roots[0]
+		in.Roots = nil
+		const serverName = "worker-0"
+		host, err := in.Site.host(ctx, serverName)
+		if err != nil {
+			return err
+		}
+		address := host.Address + ":7771"
+		url := scheme + "://" + address
+		server := harness.NewProcess(serverName, filepath.Join(in.Dir, serverName), process.Program{Binary: self, Enter: host.Enter}, barefuse.Command, "serve", source, url)
+		if err := server.Start(); err != nil { //nolint:contextcheck // it does not wait
+			return err
+		}
+		in.Watch(server)
+		in.Defer(server.Close)
+		if err := server.Until(ctx, func() error { return listens(ctx, address) }); err != nil {
+			return err
+		}
+		for i := range in.Site.readers() {
+			name := fmt.Sprint("mount-", i)
+			if host, err = in.Site.host(ctx, name); err != nil {
+				return err
+			}
+			args := func(point, _ string) []string { return []string{barefuse.Command, "remote", source, point, url} }
+			if err := in.addMount(ctx, name, process.Program{Binary: self, Enter: host.Enter}, args); err != nil {
+				return err
+			}
+		}
+		return nil
+	}}
+}
+
+func listens(ctx context.Context, address string) error {
+	c, err := new(net.Dialer).DialContext(ctx, "tcp", address)
+	if err != nil {
+		return err
+	}
+	return c.Close()
 }
 
 // Client is the bare S3 client as a system.

@@ -18,6 +18,7 @@ import (
 type Layout struct {
 	Masters, Workers int  // 0: one
 	Apart            bool // the readers have hosts without a worker
+	TLS              bool // with certificates, as after `millrace init`; otherwise security is off
 
 	CacheShare float64 // of the data, in each worker; 0: far more than all of it
 	InMemory   bool    // the cache is on a tmpfs
@@ -79,12 +80,12 @@ func (l Layout) config(ctx context.Context, in *Instance, placed placement) (cfg
 		cache = max(int64(l.CacheShare*float64(site.bytes())), leastCache)
 	}
 	cfg = harness.Config{
-		Binary: in.Tool.Binary, Dir: in.Dir, Masters: l.Masters, Workers: l.Workers, Hosts: true,
+		Binary: in.Tool.Binary, Dir: in.Dir, Masters: l.Masters, Workers: l.Workers, Hosts: true, Secure: l.TLS,
 		Cache: strconv.FormatInt(cache, 10), Env: site.millraceEnv(site.Bucket.Endpoint),
 	}
 	if l.Workers > 1 || l.Apart {
 		for _, host := range slices.Sorted(maps.Values(placed)) {
-			if err := site.addHost(ctx, host); err != nil {
+			if _, err := site.host(ctx, host); err != nil {
 				return cfg, err
 			}
 		}

@@ -74,7 +74,9 @@ func (in *Instance) readTraffic(ctx context.Context, c *score.Counters) (err err
 	return nil
 }
 
-func (in *Instance) readProcesses(c *score.Counters) (err error) {
+func (in *Instance) readProcesses(c *score.Counters) error {
+	machine, err := rig.MachineCPU()
+	c.MachineCPU = machine.Seconds()
 	c.Processes = map[string]score.Usage{"commands": {CPU: rig.ChildrenCPU().Seconds(), External: true}}
 	read := func(name string, pid int, external bool) error {
 		cpu, cpuErr := rig.CPU(pid)

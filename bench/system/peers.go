@@ -49,24 +49,28 @@ func objectPeer(program string, args func(s *Site, point, cache string) []string
 // mount runs a FUSE file system in the foreground, once for each reader.
 func (in *Instance) mount(ctx context.Context, program string, args func(point, cache string) []string) error {
 	for i := range in.Site.readers() {
-		point, err := in.newRoot()
-		if err != nil {
-			return err
-		}
-		name := fmt.Sprint("mount-", i)
-		dir := filepath.Join(in.Dir, name)
-		p := harness.NewProcess(name, dir, in.peerProgram(program), args(point, filepath.Join(dir, "cache"))...)
-		p.MountPoint = point
-		if err := p.Start(); err != nil { //nolint:contextcheck // it does not wait
-			return err
-		}
-		in.Watch(p)
-		in.Defer(func() error { return unmount(p) })
-		if err := p.Until(ctx, func() error { return isMounted(point) }); err != nil {
+		if err := in.addMount(ctx, fmt.Sprint("mount-", i), in.peerProgram(program), args); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// addMount is mount for one further reader.
+func (in *Instance) addMount(ctx context.Context, name string, program process.Program, args func(point, cache string) []string) error {
+	point, err := in.newRoot()
+	if err != nil {
+		return err
+	}
+	dir := filepath.Join(in.Dir, name)
+	p := harness.NewProcess(name, dir, program, args(point, filepath.Join(dir, "cache"))...)
+	p.MountPoint = point
+	if err := p.Start(); err != nil { //nolint:contextcheck // it does not wait
+		return err
+	}
+	in.Watch(p)
+	in.Defer(func() error { return unmount(p) })
+	return p.Until(ctx, func() error { return isMounted(point) })
 }
 
 func (in *Instance) peerProgram(name string) process.Program {

@@ -88,19 +88,18 @@ func Open(ctx context.Context, m Machine, n Needs) (_ *Site, err error) {
 	return s, nil
 }
 
-// addHost makes a host, unless the site has it.
-func (s *Site) addHost(ctx context.Context, name string) error {
+// host returns the host of that name, which is made at the first call.
+func (s *Site) host(ctx context.Context, name string) (hosts.Place, error) {
 	if s.network == nil {
-		return fmt.Errorf("several hosts need network namespaces: %w", testenv.Namespaces.Missing()) //nolint:contextcheck // it does not wait
+		return hosts.Place{}, fmt.Errorf("several hosts need network namespaces: %w", testenv.Namespaces.Missing()) //nolint:contextcheck // it does not wait
 	}
-	if _, ok := s.hosts[name]; ok {
-		return nil
+	if _, ok := s.hosts[name]; !ok {
+		if err := s.network.AddLinked(ctx, name, s.HostLink); err != nil {
+			return hosts.Place{}, err
+		}
+		s.hosts[name] = s.network.NetworkPlace(name)
 	}
-	if err := s.network.AddLinked(ctx, name, s.HostLink); err != nil {
-		return err
-	}
-	s.hosts[name] = s.network.NetworkPlace(name)
-	return nil
+	return s.hosts[name], nil
 }
 
 // OnHostOf calls f in the network of the host that has an address, IP:PORT. The sockets that f makes stay there.

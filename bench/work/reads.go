@@ -23,6 +23,7 @@ const Threads = 8
 type Read struct {
 	Set      rig.Dataset
 	Threads  int  // 0: one
+	Piece    int  // bytes of each read; 0: readSize
 	Shuffled bool // in another order each time; else in order, after listing the top directory
 	// Unchecked compares only the lengths: a checksum would hide the differences between systems
 	// that read at the speed of memory. Compare should follow.
@@ -78,7 +79,7 @@ func (r Read) onHost(ctx context.Context, root string, files []extent) error {
 			if r.Unchecked {
 				to = io.Discard
 			}
-			return copyExactly(to, descriptor{fd, ctx.Err}, files[i].n, buffers[thread][:])
+			return copyExactly(to, descriptor{fd, ctx.Err}, files[i].n, buffers[thread][:cmp.Or(r.Piece, readSize)])
 		})
 	})
 }

@@ -65,8 +65,11 @@ func (j torchJob) measure(ctx context.Context, t *Turn, p python, amount Amount,
 	return r, err
 }
 
+// EpochPhase names the measurement of an epoch of Train.
+func EpochPhase(epoch int) string { return fmt.Sprint("epoch ", epoch) }
+
 // Utilization names the figure that Train records for an epoch.
-func Utilization(epoch int) string { return fmt.Sprintf("epoch %d, utilization", epoch) }
+func Utilization(epoch int) string { return EpochPhase(epoch) + ", utilization" }
 
 // Train feeds a simulated accelerator on each host from a PyTorch loader, and records for which part
 // of the time they compute, after the method of MLPerf Storage. Together they take half of the samples
@@ -93,7 +96,7 @@ func Train(d rig.Dataset, epochs int) Workload {
 			job.Rate = rates[calibrations/2] / 2
 			t.Note("demand", job.Rate, "files/s")
 			for job.Epoch = 1; job.Epoch <= epochs; job.Epoch++ {
-				got, err := job.measure(ctx, t.Phase(fmt.Sprint("epoch ", job.Epoch)), p, Size(d), want.Checksum)
+				got, err := job.measure(ctx, t.Phase(EpochPhase(job.Epoch)), p, Size(d), want.Checksum)
 				if err != nil {
 					return err
 				}
