@@ -78,6 +78,8 @@ type ReadRequest struct {
 	CachedOnly     bool   // answer from the cache or with errs.NotCached
 	// Local says that the client is on this host: it came through the socket.
 	Local bool
+	// Host is the boot ID that the client has named.
+	Host string
 	// Replica says that another worker owns what is read, and that this one is
 	// to serve it too, for its host or as it is hot: keep it as a replica,
 	// filled from the owner.
@@ -88,6 +90,12 @@ type ReadRequest struct {
 	// Optional says that the client would read the whole file here, if this worker finds a copy worth
 	// keeping. If not, it answers a read of a Replica with errs.NoSpace.
 	Optional bool
+	// Begins and Shared go with Optional, and are evidence for a copy: a program begins to read the file, and
+	// the owner has declined a read with MayCopy.
+	Begins, Shared bool
+	// MayCopy says that the client could read through a worker of its own host instead. If several hosts
+	// are reading the file at once, this worker answers with errs.NoSpace.
+	MayCopy bool
 	// Following is how many bytes behind Extent the client will ask for next, at most MaxReadLength.
 	Following int64
 	// Referred says that the owner has sent a worker here. CachedOnly then includes what is being fetched.
@@ -125,19 +133,13 @@ type DescriptorOptions struct {
 	// Fill has a file of at most one page that is not cached fetched first, if
 	// that takes no longer than the question may.
 	Fill bool
-	// Optional says that without a descriptor, the file is read as an optional replica. If that read would
-	// be declined, the error is errs.NoSpace.
+	// Optional says that a program begins to read the file: without a descriptor, as an optional replica.
+	// If that read would be declined, the error is errs.NoSpace.
 	Optional bool
 }
 
-func (o DescriptorOptions) flags() (flags uint32) {
-	if o.Fill {
-		flags |= flagFill
-	}
-	if o.Optional {
-		flags |= flagOptional
-	}
-	return flags
+func (o DescriptorOptions) flags() uint32 {
+	return flagIf(o.Fill, flagFill) | flagIf(o.Optional, flagOptional)
 }
 
 // Toucher is a Handler that wants to know what is read through descriptors.

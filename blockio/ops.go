@@ -21,34 +21,31 @@ type ReadOptions struct {
 	// Checked fails with errs.Corrupt, once the bytes have arrived, if not all
 	// pages that the read touches are whole and came with their checksum.
 	Checked bool
-	// Optional, Following and Referred are as in ReadRequest. Only OpenRead sends Following.
+	// The others are as in ReadRequest. Only OpenRead sends Following.
 	Optional  bool
+	Begins    bool
+	Shared    bool
+	MayCopy   bool
 	Following int64
 	Referred  bool
 }
 
 // header returns the header of a request that reads.
 func (o *ReadOptions) header(op op, handle uint32, payload []byte) header {
-	h := header{
+	return header{
 		Op: op, Priority: o.Priority, Handle: handle, Block: noBlock,
 		PlacementEpoch: o.PlacementEpoch, TraceID: o.TraceID, Length: uint32(len(payload)),
+		Flags: flagIf(o.CachedOnly, flagCachedOnly) | flagIf(o.Replica, flagReplica) | flagIf(o.ReadThrough, flagReadThrough) |
+			flagIf(o.Referred, flagReferred) | flagIf(o.Optional, flagOptional) | flagIf(o.Begins, flagBegins) |
+			flagIf(o.Shared, flagShared) | flagIf(o.MayCopy, flagMayCopy),
 	}
-	if o.CachedOnly {
-		h.Flags |= flagCachedOnly
+}
+
+func flagIf(set bool, flag uint32) uint32 {
+	if set {
+		return flag
 	}
-	if o.Replica {
-		h.Flags |= flagReplica
-	}
-	if o.Optional {
-		h.Flags |= flagOptional
-	}
-	if o.Referred {
-		h.Flags |= flagReferred
-	}
-	if o.ReadThrough {
-		h.Flags |= flagReadThrough
-	}
-	return h
+	return 0
 }
 
 // Open registers a ticket and returns its handle, which is open until

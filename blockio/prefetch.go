@@ -18,8 +18,6 @@ type PrefetchOptions struct {
 	Length int64
 	// Priority is PriorityLoad, or PriorityRepair for a file that is to take free space only.
 	Priority Priority
-	// Replica is as in ReadRequest.
-	Replica bool
 }
 
 // Prefetcher is a Handler that takes hints.
@@ -37,7 +35,7 @@ func (c *serverConn) preparePrefetch(r *request, b []byte) error {
 // prefetch answers PREFETCH. A refused ticket does not stop the others.
 func (r *request) prefetch() (first error) {
 	defer r.conn.giveRoom(r.size)
-	o := PrefetchOptions{Length: r.prefix, Priority: r.head.Priority, Replica: r.head.Flags&flagReplica != 0}
+	o := PrefetchOptions{Length: r.prefix, Priority: r.head.Priority}
 	for _, t := range r.tickets {
 		_, err := r.authorize(t)
 		if err == nil {
@@ -66,9 +64,6 @@ func (c *Conn) Prefetch(ctx context.Context, tickets []*block.Ticket, o Prefetch
 		}
 		payload := append(binary.LittleEndian.AppendUint64(nil, uint64(max(o.Length, 0))), packed...)
 		k, head := c.newCall(), header{Op: opPrefetch, Priority: o.Priority, Block: noBlock, Length: uint32(len(payload))}
-		if o.Replica {
-			head.Flags = flagReplica
-		}
 		if err := c.do(ctx, op, k, &head, payload); err != nil {
 			return err
 		}

@@ -44,6 +44,7 @@ type serverConn struct {
 
 	peer   Peer
 	worker block.WorkerID // as the peer names itself; "" for a client
+	host   string         // its boot ID, likewise
 	guest  Guest          // nil without a Guard
 	tokens atomic.Uint64  // counts the access tokens since the hello
 
@@ -131,7 +132,7 @@ func (c *serverConn) handshake(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	c.features, c.worker = h.Features&c.offer(), block.WorkerID(h.WorkerID)
+	c.features, c.worker, c.host = h.Features&c.offer(), block.WorkerID(h.WorkerID), h.BootID
 	answer := c.srv.hello(c.features)
 	if err = protocol.Check(protocol.Peer{Number: int(h.Version)}, protocol.Own()); err == nil {
 		err = c.greet(h.Token)
@@ -447,9 +448,10 @@ func (c *serverConn) prepareRead(r *request, b []byte, g block.Geometry) error {
 	}
 	_, local := c.nc.(*net.UnixConn)
 	r.read = ReadRequest{
-		Local: local, Priority: h.Priority, PlacementEpoch: h.PlacementEpoch, TraceID: h.TraceID,
+		Local: local, Host: c.host, Priority: h.Priority, PlacementEpoch: h.PlacementEpoch, TraceID: h.TraceID,
 		CachedOnly: h.Flags&flagCachedOnly != 0, Optional: h.Flags&flagOptional != 0, Referred: h.Flags&flagReferred != 0,
 		Replica: h.Flags&flagReplica != 0, ReadThrough: h.Flags&flagReadThrough != 0,
+		Begins: h.Flags&flagBegins != 0, Shared: h.Flags&flagShared != 0, MayCopy: h.Flags&flagMayCopy != 0,
 	}
 	return nil
 }

@@ -27,9 +27,9 @@ func (f *openFile) Descriptor(ctx context.Context, o blockio.DescriptorOptions) 
 	if err := f.mayHandOut(); err != nil {
 		return nil, 0, 0, errs.Wrap(err, op, f.t.Path)
 	}
-	req := blockio.ReadRequest{Extent: f.t.Geometry().Whole(), Replica: o.Optional, Optional: o.Optional}
+	req := blockio.ReadRequest{Extent: f.t.Geometry().Whole(), Replica: o.Optional, Optional: o.Optional, Begins: o.Optional}
 	role := f.w.owners.RoleOf(f.t, req)
-	if err := f.admit(req, role); err != nil {
+	if err := f.admit(ctx, req, role); err != nil {
 		return nil, 0, 0, err
 	}
 	if f.t.Geometry().Blocks() > 1 {
@@ -80,7 +80,7 @@ func (f *openFile) fill(ctx context.Context, h *tier.Handle, p blockio.Priority)
 	}
 	priority := admit.Read
 	if p != blockio.PriorityRead {
-		if !f.w.mayFetchAhead(f.t, p, false) {
+		if !f.w.mayFetchAhead(f.t, p) {
 			return errors.New("it is not fetched ahead")
 		}
 		priority = admit.ReadAhead

@@ -23,7 +23,7 @@
 // A read (read.go) goes over its extent piece by piece. It pins a piece in the tier, asks the
 // fetcher for what is missing, and answers in order while pages arrive. Sequential readers get
 // read-ahead (ahead.go). A local reader of another worker's file is declined unless the tier admits a
-// copy (replica.go). Programs on this host may instead get a descriptor of a file that is
+// copy (replica.go), for which the owner may have seen the evidence (crowd.go). Programs on this host may instead get a descriptor of a file that is
 // cached whole (descriptor.go), or of one that is still being filled (inplace.go). What other
 // hosts read most is counted (heat.go), and small files among it are kept in memory
 // (hotfiles.go). While security is on, every request is authorized (authorize.go).

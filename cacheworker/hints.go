@@ -7,7 +7,6 @@ import (
 	"millrace/blockio"
 	"millrace/cacheworker/internal/admit"
 	"millrace/cacheworker/internal/fetch"
-	"millrace/cacheworker/internal/placement"
 	"millrace/tier"
 )
 
@@ -20,8 +19,7 @@ func (w *Worker) Prefetch(ctx context.Context, t *block.Ticket, o blockio.Prefet
 	if err := w.checkTicket(ctx, t); err != nil {
 		return err
 	}
-	role := w.owners.RoleOf(t, blockio.ReadRequest{Replica: o.Replica, Optional: true})
-	if !w.mayFetchAhead(t, o.Priority, role != placement.Owned) {
+	if !w.mayFetchAhead(t, o.Priority) {
 		return nil
 	}
 	size, _ := w.cacheSpace()
@@ -35,25 +33,18 @@ func (w *Worker) Prefetch(ctx context.Context, t *block.Ticket, o blockio.Prefet
 	if w.needsLayout(ctx, t, e) {
 		return nil
 	}
-	if n := w.prefetch(ctx, fetch.Pages{Ticket: t, Priority: admit.ReadAhead, Role: role}, e); n > 0 {
+	if n := w.prefetch(ctx, fetch.Pages{Ticket: t, Priority: admit.ReadAhead}, e); n > 0 {
 		w.ahead.Prefetched(t.FileID, n)
 	}
 	return nil
 }
 
-// mayFetchAhead reports whether a hint is followed. At the lowest priority it needs free space. So does
-// a replica, which is evicted first and might be gone before its reader comes.
-func (w *Worker) mayFetchAhead(t *block.Ticket, p blockio.Priority, replica bool) bool {
+// mayFetchAhead reports whether a hint is followed. At the lowest priority it needs free space.
+func (w *Worker) mayFetchAhead(t *block.Ticket, p blockio.Priority) bool {
 	if t.Unsettled || !w.mounts.ReadsAhead(t.MountID) || w.tier.Admits(tier.FileOf(t), "") != nil {
 		return false
 	}
-	if p != blockio.PriorityRepair && !replica {
-		return true
-	}
-	if replica && (w.tier.ReplicaSpace()-t.Length <= w.fetcher.Backlog.Bytes() || w.fetcher.DiskLags() || !w.admitsReplica(t)) {
-		return false
-	}
-	return w.spareSpace() > 0
+	return p != blockio.PriorityRepair || w.spareSpace() > 0
 }
 
 // spareSpace returns how many bytes may be fetched on a guess, for which nothing is evicted.

@@ -88,18 +88,3 @@ func TestHintsWaitForTheBacklog(t *testing.T) {
 	r.hint(soon(1), all[maxBacklog])
 	r.fetched(maxBacklog+1, maxBacklog+1)
 }
-
-func TestHintedReplicasTakeFreeSpaceOnly(t *testing.T) {
-	t.Parallel()
-	p := newPair(t)
-	p.place(p.other)
-	o := soon(4 * mib)
-	o.Replica = true
-	for i := range p.tier.ReplicaSpace()/o.Length + 2 {
-		p.hint(o, p.put(fmt.Sprint(i), o.Length))
-	}
-	p.fetched(0, 0)
-	if kept, evicted := p.tier.Status()[0].Replicas, p.tier.Stats().EvictedFiles; kept == 0 || evicted > 0 {
-		t.Errorf("%d bytes of replicas are kept, and %d files were evicted", kept, evicted)
-	}
-}

@@ -18,6 +18,7 @@ import (
 	"millrace/cacheworker/internal/origin"
 	"millrace/cacheworker/internal/placement"
 	"millrace/cacheworker/internal/readahead"
+	"millrace/cacheworker/internal/referral"
 	"millrace/internal/errs"
 	"millrace/internal/objmeta"
 	"millrace/internal/tracing"
@@ -104,13 +105,16 @@ func (f *openFile) Read(ctx context.Context, req blockio.ReadRequest, to blockio
 	if req.Extent.Intersect(r.geo.Whole()) != req.Extent && !req.Extent.IsEmpty() {
 		return errs.E(errs.Invalid, "read", f.t.Path, fmt.Errorf("%v is not in the file of %d bytes", req.Extent, f.t.Length))
 	}
+	if f.turnsAway(req) {
+		return errShared
+	}
 	if !r.verify && !f.t.Unsettled {
 		if kept := f.w.hot.get(f.t, &req); kept != nil {
 			f.hit(ctx, req, 1)
 			return kept.send(req.Extent, to)
 		}
 	}
-	if err := f.admit(req, r.role); err != nil {
+	if err := f.admit(ctx, req, r.role); err != nil {
 		return err
 	}
 	if r.priority == admit.Read {
@@ -162,12 +166,15 @@ func (f *openFile) served(req blockio.ReadRequest, e block.Extent) {
 	f.w.counters.bytesServed.Add(e.Length)
 	if !req.Local && !f.t.Unsettled {
 		f.w.heat.note(f.w.owners.Unit(f.t, req.Extent.Offset), e)
+		if f.t.Length >= referral.MinLength {
+			f.w.crowds.note(f.t.FileID, req.Host, e.Length, time.Now())
+		}
 	}
 }
 
 // ReadNow implements blockio.Prompt.
 func (f *openFile) ReadNow(ctx context.Context, req blockio.ReadRequest, p []byte) (crc uint32, ok bool) {
-	if f.t.Unsettled || f.verifies() {
+	if f.t.Unsettled || f.verifies() || f.turnsAway(req) {
 		return 0, false
 	}
 	e := req.Extent
@@ -185,7 +192,7 @@ func (f *openFile) ReadNow(ctx context.Context, req blockio.ReadRequest, p []byt
 
 // SendNow implements blockio.Prompt.
 func (f *openFile) SendNow(ctx context.Context, req blockio.ReadRequest, to blockio.Responder) (ok bool, err error) {
-	if f.t.Unsettled || f.verifies() {
+	if f.t.Unsettled || f.verifies() || f.turnsAway(req) {
 		return false, nil
 	}
 	e := req.Extent

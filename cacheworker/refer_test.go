@@ -68,7 +68,7 @@ func (s *swarm) readAll(on ...*rig) {
 			buf := make([]byte, mib)
 			for off := int64(0); off < s.file.Length; off += mib {
 				p := buf[:min(mib, s.file.Length-off)]
-				_, err := r.unix.ReadAt(s.t.Context(), h, p, off, blockio.ReadOptions{Replica: true, Optional: true})
+				_, err := r.unix.ReadAt(s.t.Context(), h, p, off, blockio.ReadOptions{Replica: true, Optional: true, Shared: true})
 				if err != nil || !bytes.Equal(p, s.owner.store.data(s.file.Path)[off:][:len(p)]) {
 					s.t.Errorf("wrong bytes at %d: %v", off, err)
 					return

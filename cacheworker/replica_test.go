@@ -16,6 +16,7 @@ import (
 	"millrace/internal/errs"
 	"millrace/internal/must"
 	"millrace/internal/vfs"
+	"millrace/tier"
 )
 
 // place makes a placement of both workers known to both, in which other owns
@@ -163,23 +164,49 @@ func TestConnectedOwnerIsAskedWithoutAMaster(t *testing.T) {
 	p.fetched(0, 0)
 }
 
-// readOptional reads the whole file as a client does that can go to the owner instead.
+// readOptional reads the whole file as a client does that the owner has sent here.
 func (p *pair) readOptional(tk *block.Ticket) error {
 	p.t.Helper()
 	got := make([]byte, tk.Length)
-	err := p.readWith(p.rig, tk, got, blockio.ReadOptions{Replica: true, Optional: true})
+	err := p.readWith(p.rig, tk, got, blockio.ReadOptions{Replica: true, Optional: true, Shared: true})
 	if err == nil && !slices.Equal(got, p.store.data(tk.Path)) {
 		p.t.Fatalf("%s: wrong bytes", tk.Path)
 	}
 	return err
 }
 
+func TestReplicaNeedsEvidence(t *testing.T) {
+	t.Parallel()
+	p := newPair(t)
+	p.place(p.other)
+	tk := p.put("f", mib)
+	_, err := p.descriptorWith(p.put("other", mib), blockio.DescriptorOptions{Optional: true})
+	read := func() error {
+		return p.readWith(p.rig, tk, make([]byte, tk.Length), blockio.ReadOptions{Replica: true, Optional: true, Begins: true})
+	}
+	if first := read(); !errors.Is(err, errs.NoSpace) || !errors.Is(first, errs.NoSpace) {
+		t.Fatalf("a descriptor: %v; a read: %v", err, first)
+	}
+	p.other.fetched(0, 0)
+	must.Eventually(t, "a copy of what is read again", func() bool { return read() == nil && p.holds(tk) })
+}
+
+func TestSharedFileIsCopiedFromItsBeginning(t *testing.T) {
+	p := newPair(t)
+	p.place(p.other)
+	tk := p.put("f", 2*mib)
+	_, err := p.conn.ReadAt(t.Context(), p.open(p.conn, tk), make([]byte, mib), mib, blockio.ReadOptions{Replica: true, Optional: true, Shared: true})
+	must.OK(t, err)
+	must.Eventually(t, "the copy", func() bool { return p.holds(tk) })
+}
+
 func TestReplicaWithoutSpaceIsDeclined(t *testing.T) {
 	p := newPairOf(t, time.Minute, rigOptions{capacity: 16 * mib})
 	p.place(p.other)
 	kept, other := p.put("kept", 8*mib), p.put("other", 1000)
-	if _, err := p.descriptorWith(other, blockio.DescriptorOptions{Optional: true}); !errors.Is(err, errs.NotCached) {
-		t.Fatalf("a descriptor while there is space: %v", err)
+	p.tier.NoteShared(tier.FileOf(other))
+	if !p.w.admitsReplica(other) {
+		t.Fatal("it is declined while there is space")
 	}
 	must.OK(t, p.readOptional(kept))
 	must.Eventually(t, "the copy", func() bool { return p.holds(kept) })

@@ -93,6 +93,7 @@ type Worker struct {
 	heat      *heat
 	hot       *hotFiles
 	referrals *referral.Table
+	crowds    *crowds
 
 	// Misses and loads.
 	sem     *admit.Semaphore
@@ -196,7 +197,7 @@ const idleFetchers = 64
 // openMissPath connects the loader, the fetcher and its origins.
 func (w *Worker) openMissPath(reg prometheus.Registerer) (err error) {
 	w.sem = admit.NewSemaphore(int64(w.cfg.MaxInflightBytes), w.cfg.FetchConcurrency)
-	w.referrals = referral.NewTable(w.ID())
+	w.referrals, w.crowds = referral.NewTable(w.ID()), newCrowds()
 	w.peers = origin.NewPeers(origin.PeersConfig{
 		Masters: w.masters.Locators, Placement: w.owners, Semaphore: w.sem, Security: w.deps.Security,
 		Timeout: w.cfg.PeerTimeout.Std(), Counters: &w.counters.origins, Log: w.log,

@@ -76,9 +76,6 @@ func (c *Client) prefetch(entries []*Entry, length, maxSize int64, p blockio.Pri
 			c.local.Trim(2 * c.router.SmallestCache() / aheadShare) // a worker cannot evict open files, and a recall takes a second
 		}
 		c.router.Prefetch(ctx, files, blockio.PrefetchOptions{Length: length, Priority: p})
-		if p == blockio.PriorityLoad { // the reads would make these replicas, one by one
-			c.router.Prefetch(ctx, files, blockio.PrefetchOptions{Length: length, Priority: p, Replica: true})
-		}
 		files = slices.DeleteFunc(files, func(f *route.Reader) bool { return f.Size() > block.PageSize || !f.IsOwnedHere() })
 		c.local.Fill(ctx, asRemotes(files), p)
 	})

@@ -3,16 +3,16 @@ package tier
 import (
 	"slices"
 	"time"
+
+	"millrace/block"
 )
 
 // seconds is a time since the store was opened, or a span of it. 0 is before all reads.
 type seconds = int32
 
 const (
-	// staleAfter is how long a replica may go unread before any file can take its place.
+	// staleAfter is how long a replica may go unread before any wanted one can take its place.
 	staleAfter seconds = 24 * 60 * 60
-	// ownedIdle is how long owned data must be unread before an optional replica may evict it.
-	ownedIdle seconds = 60 * 60
 	// touchLag is how late clients report what they read through descriptors.
 	touchLag seconds = 2
 	// Optional replicas leave one part in headroomShare of a directory free: for those that are admitted
@@ -28,30 +28,56 @@ func (d *dir) touch(u *unit) {
 	d.orderOf(u).touch(u)
 }
 
-// NoteRead says that a program of this host begins to read f, an optional replica. That decides
-// what may be evicted for it until its next read. Reads within the same second count as one.
-func (s *Store) NoteRead(f File) {
-	now := s.now()
-	since, counted := s.candidateReads.add(f.ID, now)
-	if !counted {
+// NoteRead says that a program of this host begins to read f, an optional replica. Until its next read,
+// that decides whether it is admitted, and what may be evicted for it. A copy that was begun is wanted
+// without further evidence. Without mayCopy, the read is only counted.
+func (s *Store) NoteRead(f File, mayCopy bool) {
+	if s.Has(f.ID, f.Geometry().Whole()) {
 		return
 	}
-	c, n := contest{id: f.ID, since: since, now: now}, s.needOf(f)
-	for _, d := range n.dirs {
-		if before := d.judge(c, n); before > 0 {
-			s.candidateReads.allow(f.ID, before)
-			return
-		}
+	now, room := s.now(), int64(0)
+	for _, d := range s.current() {
+		room += d.replicaLimit()
+	}
+	since, evidence, counted := s.candidateReads.add(f, now, room)
+	if counted && mayCopy && (evidence || s.hasReplicaOf(f.ID)) {
+		s.want(f, contest{id: f.ID, since: since, now: now})
 	}
 }
 
-// judge returns before when a unit must have been read last to be evicted for a candidate; 0 if none is.
-func (d *dir) judge(c contest, n need) seconds {
-	before := c.since - touchLag
-	switch {
+// NoteShared says that several hosts are reading f at once, which is evidence for a copy. It reports
+// whether there was none before.
+func (s *Store) NoteShared(f File) (isNew bool) {
+	_, wanted := s.candidateReads.wanted(f.ID)
+	return !wanted && s.want(f, contest{id: f.ID, now: s.now()})
+}
+
+func (s *Store) hasReplicaOf(id block.FileID) bool {
+	p := s.lookup(id)
+	if p == nil {
+		return false
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	found := false
+	p.all(func(u *unit) { found = found || u.isReplica() && u.count() > 0 })
+	return found
+}
+
+func (s *Store) want(f File, c contest) (isNew bool) {
+	var before seconds
+	for _, d := range s.needOf(f).dirs {
+		if before = d.judge(c); before > 0 {
+			break
+		}
+	}
+	return s.candidateReads.want(f.ID, before)
+}
+
+// judge returns before when a replica must have been read last to be evicted for a candidate; 0 if none is.
+func (d *dir) judge(c contest) seconds {
+	switch before := c.since - touchLag; {
 	case d.replicas.losesTo(c, before):
-		return before
-	case d.shareHas(n.share) && d.queue.losesTo(c, min(before, c.now-ownedIdle)):
 		return before
 	case d.replicas.nextIdle(c.now-staleAfter, 1) != nil:
 		return c.now - staleAfter
@@ -59,15 +85,16 @@ func (d *dir) judge(c contest, n need) seconds {
 	return 0
 }
 
-// AdmitsReplica reports whether f, an optional replica, should be filled: the rest of it fits into free
-// space, or NoteRead has let it replace other files. Nothing is reserved or evicted.
+// AdmitsReplica reports whether f, an optional replica, should be filled: there is evidence for it, and
+// the rest of it fits into free space or may replace other replicas. Nothing is reserved or evicted.
 func (s *Store) AdmitsReplica(f File) bool {
-	n, before := s.needOf(f), s.candidateReads.allowed(f.ID)
+	before, wanted := s.candidateReads.wanted(f.ID)
+	if !wanted {
+		return false
+	}
+	n := s.needOf(f)
 	return slices.ContainsFunc(n.dirs, func(d *dir) bool {
-		if !d.shareHas(n.share) {
-			return d.replicas.nextIdle(before, searchStep) != nil
-		}
-		return d.hasFree(n.bytes) || d.nextIdle(before) != nil
+		return d.shareHas(n.share) && d.hasFree(n.bytes) || d.replicas.nextIdle(before, searchStep) != nil
 	})
 }
 
@@ -122,42 +149,25 @@ func (d *dir) hasFree(bytes int64) bool {
 	return st.used+bytes+d.index.Chunk+st.limit/headroomShare <= st.limit && st.inodes < st.inodeLimit
 }
 
-// nextIdle returns a unit that an optional replica may evict, or nil.
-func (d *dir) nextIdle(before seconds) *unit {
-	if u := d.replicas.nextIdle(before, searchStep); u != nil {
-		return u
-	}
-	u := d.queue.nextIdle(min(before, d.store.now()-ownedIdle), searchStep)
-	if u != nil && u.state.Load()&d.store.claims.held.Load() != 0 {
-		d.queue.pass(u)
-		return nil
-	}
-	return u
-}
-
-// tried returns u, which may be nil, and moves the hand past it, since its eviction may be refused.
-func (d *dir) tried(u *unit) *unit {
-	if u != nil {
-		d.orderOf(u).pass(u)
-	}
-	return u
-}
-
 // spaceIn returns what charges d for the reservation, and evicts what that may evict.
 func (r *Reservation) spaceIn(d *dir) func(bytes, inodes int64) error {
 	if !r.optional {
 		return d.spaceFor(r.claim)
 	}
-	before := r.s.candidateReads.allowed(r.p.id)
 	return func(bytes, inodes int64) error {
-		return d.makeSpaceBy(bytes, inodes, func(int) *unit { return d.tried(d.nextIdle(before)) })
+		return d.makeSpaceBy(bytes, inodes, func(int) *unit { return r.nextReplica(d) })
 	}
 }
 
-// nextReplica returns a replica that the reservation may evict from the share of d, or nil.
+// nextReplica returns a replica that the reservation may evict from d, or nil.
 func (r *Reservation) nextReplica(d *dir) *unit {
-	if r.optional {
-		return d.tried(d.replicas.nextIdle(r.s.candidateReads.allowed(r.p.id), searchStep))
+	if !r.optional {
+		return d.replicas.nextToEvict()
 	}
-	return d.replicas.nextToEvict()
+	before, _ := r.s.candidateReads.wanted(r.p.id)
+	u := d.replicas.nextIdle(before, searchStep)
+	if u != nil {
+		d.replicas.pass(u) // its eviction may be refused
+	}
+	return u
 }

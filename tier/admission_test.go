@@ -2,6 +2,7 @@ package tier
 
 import (
 	"fmt"
+	"math/rand/v2"
 	"testing"
 	"time"
 
@@ -33,19 +34,118 @@ func optionalFiles(dir string, n int, length int64) (files []File) {
 
 func (h readingHost) pass(d time.Duration) { h.s.opened = h.s.opened.Add(-d) }
 
-// read reads a file every second, and returns how many were written.
+// read reads a file every other second, and returns how many were written.
 func (h readingHost) read(files ...File) (written int) {
 	h.t.Helper()
 	for _, f := range files {
-		h.pass(time.Second)
+		h.pass(2 * time.Second)
 		if h.s.Has(f.ID, f.Geometry().Whole()) {
 			h.s.Touch(f.ID, 1)
-		} else if h.s.NoteRead(f); h.s.AdmitsReplica(f) {
+		} else if h.s.NoteRead(f, true); h.s.AdmitsReplica(f) {
 			fill(h.t, h.s, f)
 			written++
 		}
 	}
 	return written
+}
+
+// fillShare makes copies of as many of the files as fit.
+func (h readingHost) fillShare(files []File) {
+	h.t.Helper()
+	for _, f := range files {
+		if h.s.NoteShared(f); h.s.AdmitsReplica(f) {
+			fill(h.t, h.s, f)
+		}
+	}
+}
+
+func pick(files []File, indexes []int) (some []File) {
+	for _, i := range indexes {
+		some = append(some, files[i])
+	}
+	return some
+}
+
+// The data would fit, however long the job runs.
+func TestAShuffleAmongHostsIsNoEvidence(t *testing.T) {
+	t.Parallel()
+	for _, hosts := range []int{2, 4, 16} {
+		const epochs = 50
+		h := readingHost{t, openStore(t, t.TempDir(), 64*mib, withFS(quick()))}
+		files, rnd, written := optionalFiles("set", 1024, 4096), newRand(1), 0
+		for epoch := range epochs {
+			if written += h.read(pick(files, rnd.Perm(len(files))[:len(files)/hosts])...); epoch == 0 && written > 0 {
+				t.Errorf("%d hosts: the first epoch made %d copies", hosts, written)
+			}
+		}
+		share := float64(written*hosts) / float64(epochs*len(files))
+		if t.Logf("%d hosts write %.4f of the data in each epoch", hosts, share); share > 0.01 {
+			t.Error("that is too much")
+		}
+	}
+}
+
+func TestWhatAHostReadsAgainIsCopied(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		files  int
+		copies []int // after each epoch
+	}{
+		"one file":           {1, []int{0, 1}},
+		"a few":              {3, []int{0, 1, 3}},
+		"all that fit":       {hostCopies, []int{0, hostCopies - longRun + 1, hostCopies}},
+		"one more than that": {hostCopies + 1, make([]int, 40)},
+	} {
+		h, files, rnd := newReadingHost(t), optionalFiles("set", c.files, 4096), newRand(1)
+		for epoch, want := range c.copies {
+			if h.read(pick(files, rnd.Perm(len(files)))...); cachedOf(h.s, files) != want {
+				t.Fatalf("%s: %d copies after epoch %d, want %d", name, cachedOf(h.s, files), epoch+1, want)
+			}
+		}
+	}
+}
+
+func TestOpensInQuickSuccessionAreOneRead(t *testing.T) {
+	h, f := newReadingHost(t), optionalFiles("set", 1, 4096)[0]
+	for range 100 {
+		h.s.NoteRead(f, true)
+	}
+	if h.s.AdmitsReplica(f) {
+		t.Error("it is admitted")
+	}
+}
+
+func TestABusyDiskOnlyPostponesACopy(t *testing.T) {
+	h, f := newReadingHost(t), optionalFiles("set", 1, 4096)[0]
+	for range 3 {
+		h.pass(time.Minute)
+		if h.s.NoteRead(f, false); h.s.AdmitsReplica(f) {
+			t.Fatal("it is admitted")
+		}
+	}
+	if h.read(f) != 1 {
+		t.Error("the reads were not counted")
+	}
+}
+
+func TestACopyThatWasBegunIsCompleted(t *testing.T) {
+	h, f := readingHost{t, openStore(t, t.TempDir(), 8*mib, withFS(quick()))}, optionalFiles("set", 1, mib)[0]
+	must.OK(t, fillRange(h.s, f, block.Extent{Length: page}))
+	if h.read(f) != 1 {
+		t.Error("it is not")
+	}
+}
+
+func TestSkewedReadsCopyThePopularFiles(t *testing.T) {
+	t.Parallel()
+	h, files := newReadingHost(t), optionalFiles("set", 50*hostCopies, 4096)
+	zipf := rand.NewZipf(newRand(1), 1.01, 1, uint64(len(files)-1))
+	for range 10_000 {
+		h.read(files[zipf.Uint64()])
+	}
+	if n := cachedOf(h.s, files[:hostCopies/2]); n < hostCopies/2*9/10 {
+		t.Errorf("%d of the %d most popular files have copies", n, hostCopies/2)
+	}
 }
 
 func TestEquallyPopularFilesAreNotRewritten(t *testing.T) {
@@ -64,13 +164,14 @@ func TestEquallyPopularFilesAreNotRewritten(t *testing.T) {
 		} {
 			t.Run(fmt.Sprint(times, " times the cache, ", name), func(t *testing.T) {
 				h, reads, written := newReadingHost(t), 0, 0
+				h.fillShare(files)
 				for reads < epochs*len(files) {
 					for _, i := range c.order() {
 						reads, written = reads+1, written+h.read(files[i])
 					}
 				}
-				t.Logf("%d files were rewritten in %d reads", written-hostCopies, reads)
-				if n := cachedOf(h.s, files); n != hostCopies || 100*(written-hostCopies) > c.percent*reads {
+				t.Logf("%d files were rewritten in %d reads", written, reads)
+				if n := cachedOf(h.s, files); n != hostCopies || 100*written > c.percent*reads {
 					t.Errorf("%d are cached; at most %d %% may be rewritten", n, c.percent)
 				}
 			})
@@ -87,11 +188,11 @@ func TestNewDataSetMovesIn(t *testing.T) {
 	}{
 		"at once":     {hostCopies, 3 * time.Second, 3},
 		"one model":   {1, 3 * time.Second, 3},
-		"a day later": {hostCopies, 25 * time.Hour, 1},
+		"a day later": {hostCopies, 25 * time.Hour, 2},
 	} {
 		t.Run(name, func(t *testing.T) {
 			h, length := newReadingHost(t), int64(hostCopies*4096/c.files)
-			h.read(optionalFiles("old", c.files, length)...)
+			h.fillShare(optionalFiles("old", c.files, length))
 			h.pass(c.pause)
 			files := optionalFiles("new", c.files, length)
 			for epoch := 1; epoch < c.epoch; epoch++ {
@@ -116,8 +217,9 @@ func TestNewDataSetMovesIn(t *testing.T) {
 
 func TestPopularFileIsAdmittedDuringAnEpoch(t *testing.T) {
 	h, files, popular := newReadingHost(t), optionalFiles("set", 3*hostCopies, 4096), optionalFiles("index", 1, 4096)
+	h.fillShare(files)
 	h.read(files...)
-	for _, i := range newRand(1).Perm(len(files))[:5] {
+	for _, i := range newRand(1).Perm(len(files))[:10] {
 		h.read(files[i], popular[0])
 	}
 	if cachedOf(h.s, popular) != 1 || cachedOf(h.s, files) != hostCopies-1 {
@@ -131,16 +233,9 @@ func TestOptionalReplicasSpareOwnedData(t *testing.T) {
 		fill(t, h.s, testFile(fmt.Sprint(i), "1", mib/2))
 	}
 	f, evicted := optionalFiles("copy", 1, mib)[0], h.s.Stats().EvictedBytes
-	h.pass(50 * time.Minute)
-	if h.read(f, f, f, f) > 0 || fillRange(h.s, f, f.Geometry().Whole()) == nil || h.s.Stats().EvictedBytes != evicted {
-		t.Fatal("a copy replaces owned data that was read within the hour")
-	}
 	h.pass(48 * time.Hour)
-	if h.read(optionalFiles("once", 1, mib)...) > 0 {
-		t.Fatal("a file that is read once replaces owned data")
-	}
-	if h.read(f, f, f) != 1 {
-		t.Fatal("a popular file does not replace owned data that nobody reads")
+	if h.read(f, f, f, f) > 0 || fillRange(h.s, f, f.Geometry().Whole()) == nil || h.s.Stats().EvictedBytes != evicted {
+		t.Fatal("a copy replaces owned data")
 	}
 }
 
@@ -149,6 +244,7 @@ func TestSpreadFileIsAdmittedAsAWhole(t *testing.T) {
 	spread := func(length int64) File {
 		f := testFileBlocks(fmt.Sprint(length), "1", length, 32*mib)
 		f.Replica, f.Optional, f.Piecewise = true, true, true
+		s.NoteShared(f)
 		return f
 	}
 	if s.AdmitsReplica(spread(101*mib)) || s.AdmitsReplica(spread(wholeLimit)) {

@@ -28,8 +28,9 @@
 // host. They have their own eviction order, are evicted before owned files, and take at most a
 // share of each directory. Of a large file, single blocks can be replicas (replicablock.go).
 //
-// An optional replica must earn its place (admission.go). It takes free space. Beyond that, the span of its
-// last three reads (history.go) is compared with how long the next victims have been idle (victims.go). In
+// An optional replica must earn its place (admission.go). It needs evidence: this host reads the file again
+// and again (history.go), or several hosts read it at once. It takes free space, and never evicts owned data. To
+// replace other replicas, the span of its last three reads is compared with how long they have been idle (victims.go). In
 // three epochs every victim was read too, so nothing is replaced, however long an epoch takes. A frequency
 // sketch would need its aging tuned to that length, and would take chance for popularity where each host
 // reads a random part of the data.

@@ -2,65 +2,108 @@ package tier
 
 import (
 	"encoding/binary"
+	"math"
 	"sync"
 
 	"millrace/block"
 )
 
-// historySlots bounds the files whose reads are remembered. They take 16 bytes each.
-const historySlots = 1 << 20
+const (
+	// historySlots bounds the files whose reads are remembered. They take 20 bytes each.
+	historySlots = 1 << 20
+	// sameRead is for how long further opens of a file belong to the read before, such as a look at its header.
+	sameRead seconds = 1
 
-// history remembers the last reads of files that need not be cached. A file displaces the one that has
-// its slot, which only delays that one's admission. It is safe for concurrent use.
+	// A read of a file of the previous pass adds one to the run, up to twice longRun, and any other takes
+	// runPenalty off. Two hosts that share out each epoch reach longRun in less than 1 % of their reads.
+	longRun, runPenalty = 8, 4
+	// A file is popular if it was read popularLead more times than twice the mean, which follows the last meanReads.
+	popularLead, meanReads = 5, 64
+)
+
+// history remembers this host's reads of files that it has no complete copy of, and finds those that it
+// reads more often than a shuffle among the hosts explains. A file displaces the one that has its slot,
+// which only delays that one's admission. It is safe for concurrent use.
+//
+// It divides the reads into passes: a pass ends when one of its files is read again. So in training a
+// pass is an epoch, however long that takes. If N hosts share out the files, one in N of a host's reads
+// is of a file of its previous pass. If the host reads the whole data set, all are.
 type history struct {
-	mu    sync.Mutex
-	slots []fileReads // nil before the first read
+	mu                sync.Mutex
+	slots             []fileReads // nil before the first read
+	current, previous readPass
+	run               int     // see longRun
+	mean              float64 // of how often the recent files had been read
+}
+
+type readPass struct {
+	number uint16
+	files  int
+	bytes  int64
 }
 
 type fileReads struct {
 	tag            uint32
 	last, previous seconds
 	evictsBefore   seconds
+	pass           uint16 // of the last read
+	count          uint8
+	wanted         bool // there is evidence for a copy
 }
 
-// slot returns the place of a file, and the tag that it has there. mu is held.
-func (h *history) slot(id block.FileID) (*fileReads, uint32) {
+// slot returns the entry of a file, which is empty if another file had it. mu is held.
+func (h *history) slot(id block.FileID) *fileReads {
 	if h.slots == nil {
 		h.slots = make([]fileReads, historySlots)
 	}
-	return &h.slots[binary.LittleEndian.Uint32(id[8:])%historySlots], binary.LittleEndian.Uint32(id[12:])
-}
-
-// add enters a read, unless there is one at that time. It returns when the first of the last three was, or 0.
-func (h *history) add(id block.FileID, now seconds) (since seconds, counted bool) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	r, tag := h.slot(id)
+	r, tag := &h.slots[binary.LittleEndian.Uint32(id[8:])%historySlots], binary.LittleEndian.Uint32(id[12:])
 	if r.tag != tag {
-		*r = fileReads{}
+		*r = fileReads{tag: tag}
 	}
-	if r.last >= now {
-		return 0, false
-	}
-	since, *r = r.previous, fileReads{tag: tag, last: now, previous: r.last}
-	return since, true
+	return r
 }
 
-// allow lets a file evict what was last read before a time, until its next read.
-func (h *history) allow(id block.FileID, before seconds) {
+// add enters a read, unless it belongs to the one before. It reports whether that is evidence for a copy,
+// on a host with room for so many bytes of copies, and when the first of the last three reads was, or 0.
+func (h *history) add(f File, now seconds, room int64) (since seconds, evidence, counted bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if r, tag := h.slot(id); r.tag == tag {
-		r.evictsBefore = before
+	r := h.slot(f.ID)
+	known := r.count > 0
+	if known && now-r.last <= sameRead {
+		return 0, false, false
 	}
+	if known && r.pass == h.current.number {
+		h.previous, h.current = h.current, readPass{number: h.current.number + 1}
+	}
+	h.current.files++
+	h.current.bytes += f.Length
+	if known && r.pass == h.previous.number {
+		h.run = min(h.run+1, 2*longRun)
+		evidence = h.run >= min(longRun, h.previous.files) && h.previous.bytes <= room
+	} else {
+		h.run = max(h.run-runPenalty, 0)
+	}
+	count := min(r.count, math.MaxUint8-1) + 1
+	h.mean += (float64(count) - h.mean) / meanReads
+	since, *r = r.previous, fileReads{tag: r.tag, last: now, previous: r.last, pass: h.current.number, count: count}
+	return since, evidence || float64(count) >= 2*h.mean+popularLead, true
 }
 
-// allowed returns the time of allow, or 0.
-func (h *history) allowed(id block.FileID) seconds {
+// want asks for a copy of a file until its next read, and reports whether that is news. The copy may
+// evict others that were last read before a time.
+func (h *history) want(id block.FileID, evictsBefore seconds) (isNew bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if r, tag := h.slot(id); r.tag == tag {
-		return r.evictsBefore
-	}
-	return 0
+	r := h.slot(id)
+	isNew, r.wanted, r.evictsBefore = !r.wanted, true, max(r.evictsBefore, evictsBefore)
+	return isNew
+}
+
+// wanted returns what want was told.
+func (h *history) wanted(id block.FileID) (evictsBefore seconds, ok bool) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	r := h.slot(id)
+	return r.evictsBefore, r.wanted
 }

@@ -10,8 +10,6 @@ import (
 // safe for concurrent use, allocate nothing per access, and take no lock in
 // touch.
 type policy interface {
-	victims
-
 	// add takes a unit in as the newest; one that is in already stays where
 	// it is.
 	add(u *unit)

@@ -152,13 +152,3 @@ func (r *Reservation) takeShare(d *dir, n int64) error {
 // Replica reports whether the file was acquired as a replica. It is kept as what
 // it was first acquired as.
 func (h *Handle) Replica() bool { return h.replica }
-
-// ReplicaSpace returns how many more bytes of replicas fit into their share of the directories.
-func (s *Store) ReplicaSpace() (bytes int64) {
-	for _, d := range s.current() {
-		if d.failure() == nil {
-			bytes += max(d.replicaLimit()-d.replicas.bytes(), 0)
-		}
-	}
-	return bytes
-}

@@ -6,21 +6,12 @@ import (
 	"millrace/block"
 )
 
+// The search for replicas that an optional one may evict goes round their eviction order with a hand of
+// its own, and does not change that order.
+
 // clearLead is how much more often than the victims a candidate must be read. If all files are equally
 // popular, about one read in a hundred reaches that by chance.
 const clearLead = 16
-
-// victims finds what optional replicas may evict. It goes round the units of an eviction order with a
-// hand of its own, and does not change that order.
-type victims interface {
-	// losesTo reports whether the next units were last read before a time, and clearly less often than a candidate.
-	losesTo(c contest, before seconds) bool
-	// nextIdle moves the hand to one of the next units that is not pinned and was last read before a time,
-	// and returns it; nil if there is none.
-	nextIdle(before seconds, steps int) *unit
-	// pass moves the hand on if it is at u.
-	pass(u *unit)
-}
 
 // contest is a candidate for an optional replica, which was read three times from since until now.
 type contest struct {
@@ -28,7 +19,8 @@ type contest struct {
 	since, now seconds
 }
 
-// losesTo looks for a run of files at the hand whose idle times add up to clearLead times the span of the
+// losesTo reports whether the next units were last read before a time, and clearly less often than a candidate.
+// It looks for a run of files at the hand whose idle times add up to clearLead times the span of the
 // candidate's reads, each counted like the shortest. So one file that has long been idle is enough, and
 // so are many of a data set that nobody reads any more. The hand stays at such a run, and leaves any other.
 func (q *paced) losesTo(c contest, before seconds) bool {
@@ -67,6 +59,8 @@ func (q *paced) losesTo(c contest, before seconds) bool {
 	return false
 }
 
+// nextIdle moves the hand to one of the next units that is not pinned and was last read before a time,
+// and returns it; nil if there is none.
 func (q *paced) nextIdle(before seconds, steps int) *unit {
 	if before <= 0 {
 		return nil
@@ -82,6 +76,7 @@ func (q *paced) nextIdle(before seconds, steps int) *unit {
 	return nil
 }
 
+// pass moves the hand on if it is at u.
 func (q *paced) pass(u *unit) {
 	q.mu.Lock()
 	defer q.mu.Unlock()

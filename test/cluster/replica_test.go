@@ -47,8 +47,8 @@ func onHost(p *Process) func(*client.Config) {
 }
 
 // TestReplicas reads the same files on every one of three hosts: the
-// under-store gives each once; what a host has read it reads again without
-// anybody else, also when all the other workers are dead.
+// under-store gives each once, and the first read makes no copy. What a host has read
+// again it reads without anybody else, also when all the other workers are dead.
 func TestReplicas(t *testing.T) {
 	t.Parallel()
 	const count, size = 30, 300 << 10
@@ -67,22 +67,21 @@ func TestReplicas(t *testing.T) {
 	const given = "millrace_worker_descriptors_total"
 	const sent, served = "millrace_worker_peer_sent_bytes_total", "millrace_worker_bytes_served_total"
 	first, probed := c.Workers()[0], c.sum(t, ufsBytes)
-	readOn(first)
-	if n := c.sum(t, ufsBytes) - probed; n != count*size {
-		t.Errorf("%v bytes came from the under-store for one host, want %d", n, count*size)
+	readAll := func() {
+		for _, p := range c.Workers() {
+			readOn(p)
+		}
 	}
-	through := c.sum(t, sent)
-	if through == 0 || through > count*size {
-		t.Errorf("%v bytes came from other workers, of %d", through, count*size)
+	readAll()
+	if n, through := c.sum(t, cachedBytes), c.sum(t, sent); n != count*size || through != 0 {
+		t.Errorf("after the first reads %v bytes are cached, want %d; workers sent each other %v", n, count*size, through)
 	}
-	for _, other := range c.Workers()[1:] {
-		readOn(other)
-	}
+	c.readUntilCached(t, 3*count*size, readAll)
 	if n := c.sum(t, ufsBytes) - probed; n != count*size {
 		t.Errorf("%v bytes came from the under-store for three hosts, want %d", n, count*size)
 	}
-	c.awaitCached(t, 3*count*size)
-	through = c.sum(t, sent)
+	const through = 2 * count * size
+	eventually(t, "each copy is sent once", func() bool { return c.sum(t, sent) == through })
 	before, err := first.Metric(t.Context(), served)
 	must.OK(t, err)
 	readOn(first)
@@ -125,11 +124,14 @@ func TestReplicas(t *testing.T) {
 	}
 }
 
-// awaitCached waits until all workers together have so many bytes. Readers do not wait for their copies.
-func (c *Cluster) awaitCached(t *testing.T, bytes float64) {
+const cachedBytes, replicaBytes = "millrace_tier_cached_bytes", "millrace_tier_replica_bytes"
+
+// readUntilCached repeats reads, which is the evidence for copies, until all workers together have so many bytes.
+func (c *Cluster) readUntilCached(t *testing.T, bytes float64, read func()) {
 	t.Helper()
 	must.OK(t, harness.Until(bounded(t), func() error {
-		if n := c.sum(t, "millrace_tier_cached_bytes"); n != bytes {
+		read()
+		if n := c.sum(t, cachedBytes); n != bytes {
 			return fmt.Errorf("%v bytes are cached, want %v", n, bytes)
 		}
 		return nil
@@ -167,7 +169,7 @@ func TestReplicasWithoutOwners(t *testing.T) {
 	must.OK(t, err)
 	defer cl.Close()
 	r := c.readers(t, cl, 4, files)
-	r.progress(t, 20) // most of them are to be filled yet
+	eventually(t, "the first copy is made", func() bool { r.progress(t, 4); return c.sum(t, replicaBytes) > 0 })
 	must.OK(t, owners[0].Pause())
 	t.Logf("worst read when %s was paused: %v", owners[0].Name, r.progress(t, 40))
 	owners[1].Kill()
@@ -202,21 +204,19 @@ func TestReplicasFollowTheirObjects(t *testing.T) {
 			}
 			must.OK(t, cl.Close())
 		}
-		c.awaitCached(t, 2*count*size)
 	}
-	readAll()
-	const cached, replicas = "millrace_tier_cached_bytes", "millrace_tier_replica_bytes"
-	if n := c.sum(t, replicas); n < count*size {
+	c.readUntilCached(t, 2*count*size, readAll)
+	if n := c.sum(t, replicaBytes); n < count*size {
 		t.Fatalf("%v bytes of replicas, want those of %d files on one of two workers each", n, count)
 	}
 	c.run(t, "free", "/")
-	if n, r := c.sum(t, cached), c.sum(t, replicas); n != 0 || r != 0 {
+	if n, r := c.sum(t, cachedBytes), c.sum(t, replicaBytes); n != 0 || r != 0 {
 		t.Errorf("%v bytes are cached after all was freed, %v of replicas", n, r)
 	}
-	readAll()
+	c.readUntilCached(t, 2*count*size, readAll)
 	c.run(t, "ufs", "rm", "--free", "/")
 	must.OK(t, harness.Until(bounded(t), func() error {
-		if n, r := c.sum(t, cached), c.sum(t, replicas); n != 0 || r != 0 {
+		if n, r := c.sum(t, cachedBytes), c.sum(t, replicaBytes); n != 0 || r != 0 {
 			return fmt.Errorf("%v bytes are cached of a mount that is gone, %v of replicas", n, r)
 		}
 		return nil
@@ -238,19 +238,19 @@ func TestSpread(t *testing.T) {
 		}
 		must.OK(t, cl.Close())
 	}
-	if n := c.sum(t, "millrace_tier_cached_bytes"); n != count*size {
-		t.Errorf("%v bytes are cached, want each of %d once", n, count*size)
+	if n, asked := c.sum(t, cachedBytes), c.sum(t, "millrace_worker_replicas_declined_total"); n != count*size || asked != 0 {
+		t.Errorf("%v bytes are cached, want each of %d once; %v copies were asked for", n, count*size, asked)
 	}
 }
 
-// TestDataLargerThanAHost: later epochs write nothing, and what has no copy does not pass the host's worker.
-func TestDataLargerThanAHost(t *testing.T) {
+// TestFilesWithoutCopies do not pass the host's worker, which still learns of each read.
+func TestFilesWithoutCopies(t *testing.T) {
 	t.Parallel()
 	const count, size = 60, 256 << 10
 	c := start(t, 1, 3, func(cfg *Config) {
 		ofOwnHosts(cfg)
 		noHedges(cfg)
-		cfg.Cache, cfg.TierTOML = "64MiB", "replica_share = 0.03125" // 8 files
+		cfg.Cache, cfg.TierTOML = "64MiB", "replica_share = 0.001" // less than a file
 	})
 	files := c.source(t, count, size, "ttl=100ms")
 	c.settled(t, files)
@@ -273,12 +273,12 @@ func TestDataLargerThanAHost(t *testing.T) {
 		}
 	}
 	epoch(true)
-	c.awaitCached(t, (count+8)*size)
-	cached, err := host.Metric(t.Context(), "millrace_tier_cached_bytes")
+	cached, err := host.Metric(t.Context(), cachedBytes)
 	must.OK(t, err)
+	const relayed, declined = "millrace_worker_peer_read_bytes_total", "millrace_worker_replicas_declined_total"
 	elsewhere := count - cached/size
+	eventually(t, "the client reports its first reads", func() bool { return c.sum(t, declined) == elsewhere })
 	for _, askDescriptor := range []bool{true, false, true} {
-		const relayed, declined = "millrace_worker_peer_read_bytes_total", "millrace_worker_replicas_declined_total"
 		r, d := c.sum(t, relayed), c.sum(t, declined)
 		epoch(askDescriptor)
 		eventually(t, "the client reports its reads, in batches", func() bool { return c.sum(t, declined) >= d+max(elsewhere, 1) })
@@ -306,10 +306,14 @@ func TestCopyOfASpreadFile(t *testing.T) {
 	defer cl.Close()
 	probed := c.sum(t, ufsBytes)
 	must.OK(t, readWhole(t.Context(), cl, name, size))
+	if n := c.sum(t, replicaBytes); n != 0 {
+		t.Errorf("the first read has copied %v bytes", n)
+	}
 	f, err := cl.Open(t.Context(), name)
 	must.OK(t, err)
 	defer f.Close()
 	must.OK(t, harness.Until(bounded(t), func() error {
+		must.OK(t, readWhole(t.Context(), cl, name, size))
 		d, err := f.Descriptor(t.Context())
 		if err == nil {
 			f.UseDescriptor(d)

@@ -24,6 +24,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"golang.org/x/time/rate"
+
 	"millrace/block"
 	"millrace/cacheworker/internal/admit"
 	"millrace/cacheworker/internal/origin"
@@ -52,6 +54,7 @@ type Fetcher struct {
 	pool        *gopool.Pool
 	unwritten   atomic.Int64              // pages of optional replicas that wait for the disk
 	writeFailed atomic.Pointer[time.Time] // when the tier last refused such a page
+	writeTime   *rate.Limiter             // the microseconds that such writes may take
 
 	mu      sync.Mutex
 	stopped bool
@@ -62,7 +65,7 @@ type Fetcher struct {
 // New returns a fetcher that is ready to use.
 func New(cfg Config) *Fetcher {
 	return &Fetcher{
-		cfg: cfg, pool: gopool.New(cfg.Goroutines),
+		cfg: cfg, pool: gopool.New(cfg.Goroutines), writeTime: rate.NewLimiter(writeShare*writeBurst, writeBurst),
 		fetches: make(map[block.FileID][]*inFlight), spaces: make(map[block.FileID][]*Space),
 	}
 }

@@ -19,6 +19,12 @@ const maxUnwritten = 256 << 20 / block.PageSize
 // block an eviction takes as long.
 const failurePause = time.Second
 
+// Writing optional replicas may take writeShare of the time, and writeBurst microseconds, a second, at once.
+const writeShare, writeBurst = 0.5, 1e6
+
+// HasTimeForReplicas reports whether optional replicas have taken less than their share of the disk's time lately.
+func (f *Fetcher) HasTimeForReplicas() bool { return f.writeTime.Tokens() > 0 }
+
 // DiskLags reports whether optional replicas arrive faster than they are written. Their read-ahead should
 // pause, since it might be dropped before its reader comes.
 func (f *Fetcher) DiskLags() bool { return f.unwritten.Load() >= maxUnwritten/4 }
@@ -149,6 +155,12 @@ func (f *Fetcher) writeOut(ctx context.Context, sink cacheSink) {
 	if before := f.unwritten.Add(pages) - pages; before >= maxUnwritten {
 		return
 	}
+	began := time.Now()
+	defer func() {
+		if f.HasTimeForReplicas() { // or a large copy would hold back all others long after its end
+			f.writeTime.ReserveN(time.Now(), int(min(time.Since(began).Microseconds(), writeBurst)))
+		}
+	}()
 	w, err := sink.Open(req.Extent)
 	if err == nil {
 		defer w.Close()

@@ -2,9 +2,8 @@ package route
 
 import (
 	"context"
-	"encoding/binary"
 	"errors"
-	"sync"
+	"sync/atomic"
 	"time"
 
 	"millrace/block"
@@ -13,23 +12,20 @@ import (
 )
 
 const (
-	// declinedSlots bounds the declined files that are remembered. They take 4 bytes each.
-	declinedSlots = 1 << 20
+	// bypassAfter is how many small files in a row the keeper declines before readers stop asking it.
+	bypassAfter = 16
 	// Their reads are reported after reportDelay. Beyond maxUnreported, readers ask the worker themselves.
 	reportDelay, reportTimeout, maxUnreported = 100 * time.Millisecond, time.Second, 4096
 )
 
-// declinedFiles is a negative cache of the small files of which this host keeps no copy. If a data set
-// is larger than the host's cache, that is most files in every epoch, and asking costs a round trip each.
+// declinedFiles saves readers of small files the question whether this host keeps a copy. In a shuffled
+// epoch the answer is nearly always no, and costs a round trip.
 //
-// The worker must still count their reads, to admit those that have become popular. So it is asked
-// afterwards, in batches, and a file stays here only while the answer is the same. A wrong entry
-// costs a read from the owner. It is safe for concurrent use.
+// The worker must still count their reads. So it is asked afterwards, in batches, and readers ask it
+// again as soon as it has or wants one of those files. It is safe for concurrent use.
 type declinedFiles struct {
-	reads chan declinedRead
-
-	mu   sync.Mutex
-	tags []uint32 // nil before the first file; each displaces the one that has its slot
+	inARow atomic.Int64
+	reads  chan declinedRead
 }
 
 type declinedRead struct {
@@ -37,54 +33,46 @@ type declinedRead struct {
 	ticket *block.Ticket
 }
 
-func slotAndTag(id block.FileID) (slot, tag uint32) {
-	return binary.LittleEndian.Uint32(id[8:]) % declinedSlots, binary.LittleEndian.Uint32(id[12:]) | 1
-}
-
-func (d *declinedFiles) has(id block.FileID) bool {
-	slot, tag := slotAndTag(id)
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	return len(d.tags) > 0 && d.tags[slot] == tag
-}
-
-func (d *declinedFiles) set(id block.FileID, declined bool) {
-	slot, tag := slotAndTag(id)
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	if d.tags == nil {
-		d.tags = make([]uint32, declinedSlots)
-	}
-	if !declined {
-		tag = 0
-	}
-	d.tags[slot] = tag
-}
-
-// noteDeclined enters a refusal of the keeper.
-func (f *Reader) noteDeclined() {
-	f.avoidKeeper()
-	if f.size <= smallFile {
-		f.router.declined.set(f.id, true)
-	}
-}
-
-// BypassKeeper sends the reads of a file that was declined before to its owner, and has its use reported.
-func (f *Reader) BypassKeeper() {
-	d := &f.router.declined
-	if f.size > smallFile || f.declinedLeft() > 0 || !d.has(f.id) {
-		return
-	}
-	w, _ := f.firstWorker(true)
-	if !w.replica { // the placement has changed
-		d.set(f.id, false)
-		return
-	}
-	select {
-	case d.reads <- declinedRead{w.id, f.Ticket()}:
+// noteKeeper enters an answer of the keeper.
+func (f *Reader) noteKeeper(declined bool) {
+	if declined {
 		f.avoidKeeper()
+	}
+	switch d := &f.router.declined; {
+	case f.size > smallFile:
+	case declined:
+		d.inARow.Add(1)
 	default:
-		d.set(f.id, false)
+		d.inARow.Store(0)
+	}
+}
+
+// bypassedKeeper returns the keeper of the file if that is not worth asking; else "".
+func (f *Reader) bypassedKeeper() block.WorkerID {
+	if f.size > smallFile || f.router.declined.inARow.Load() < bypassAfter {
+		return ""
+	}
+	if w, _ := f.firstWorker(true); w.replica {
+		return w.id
+	}
+	return ""
+}
+
+// BypassKeeper sends the reads of a file to its owner if the keeper is not worth asking, and has them reported.
+func (f *Reader) BypassKeeper() {
+	if f.declinedLeft() > 0 {
+		return
+	}
+	d, keeper := &f.router.declined, f.bypassedKeeper()
+	if keeper == "" {
+		return
+	}
+	if f.avoidKeeper(); f.begins() {
+		select {
+		case d.reads <- declinedRead{keeper, f.Ticket()}:
+		default:
+			d.inARow.Store(0)
+		}
 	}
 }
 
@@ -118,17 +106,17 @@ func (r *Router) reportDeclined(ctx context.Context) {
 	}
 }
 
-// askKeeper forgets those of the files that a worker does not decline again.
+// askKeeper reports reads to a worker, and ends the bypass unless that declines them all.
 func (r *Router) askKeeper(ctx context.Context, id block.WorkerID, tickets []*block.Ticket) {
 	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
 	defer cancel()
 	passed, ok := r.descriptors(ctx, id, tickets, blockio.DescriptorOptions{Priority: blockio.PriorityLoad, Optional: true})
-	for i, t := range tickets {
-		if !ok || !errors.Is(passed[i].Err, errs.NoSpace) {
-			r.declined.set(t.FileID, false)
+	for _, p := range passed {
+		if ok = ok && errors.Is(p.Err, errs.NoSpace); p.File != nil {
+			_ = p.File.Close() // was only opened
 		}
-		if ok && passed[i].File != nil {
-			_ = passed[i].File.Close() // was only opened
-		}
+	}
+	if !ok {
+		r.declined.inARow.Store(0)
 	}
 }

@@ -20,16 +20,16 @@ func TestDeclinedFilesAreReportedUntilTheyAreAdmitted(t *testing.T) {
 	var asked atomic.Int64
 	local.FailWith(func(*block.Ticket, block.Extent) error { asked.Add(1); return errs.NoSpace })
 	read := func() { check(t, open(t, r, "/x"), workertest.BytesOf(tk), 0, 1000) }
-	for range 20 {
+	for range 3 * bypassAfter {
 		read()
 	}
-	if !must.Poll(func() bool { return asked.Load() == 20 }) || local.Reads.Load() != 1 {
+	if !must.Poll(func() bool { return asked.Load() == 3*bypassAfter }) || local.Reads.Load() != bypassAfter {
 		t.Fatalf("the worker knows of %d reads, and %d waited for it", asked.Load(), local.Reads.Load())
 	}
 	r.askKeeper(t.Context(), local.ID, []*block.Ticket{tk, tk})
 	f := open(t, r, "/x")
 	if !errors.Is(f.NotLocal(), errDeclined) {
-		t.Fatal("a file that was declined again is forgotten")
+		t.Fatal("the keeper is asked again, although it has declined all")
 	}
 
 	local.FailWith(nil)
@@ -37,20 +37,16 @@ func TestDeclinedFilesAreReportedUntilTheyAreAdmitted(t *testing.T) {
 	if !must.Poll(func() bool { return f.NotLocal() == nil }) {
 		t.Fatal("an admitted file is still taken for declined")
 	}
-	if read(); local.Reads.Load() != 2 {
+	if read(); local.Reads.Load() != bypassAfter+1 {
 		t.Error("an admitted file is not read on this host")
 	}
 }
 
-func TestDeclinedFileWithoutAKeeperIsForgotten(t *testing.T) {
-	c := newCluster(t, 3)
+func TestAnOwnerOnThisHostIsNeverBypassed(t *testing.T) {
+	c := newCluster(t, 1)
 	tk := c.master.addFile("/x", "1", 1000, 1<<20, time.Time{})
-	r := c.dial(t, func(cfg *Config) { cfg.HostID = "apart" })
-	f := open(t, r, "/x")
-	check(t, f, workertest.BytesOf(tk), 0, 1000)
-	r.declined.set(tk.FileID, true)
-	check(t, f, workertest.BytesOf(tk), 0, 1000)
-	if r.declined.has(tk.FileID) || !errors.Is(f.NotLocal(), errNoLocalWorker) {
-		t.Errorf("declined: %v; %v", r.declined.has(tk.FileID), f.NotLocal())
-	}
+	r, local := besideWorker(t, c, tk)
+	knownTo(t, r, local)
+	r.declined.inARow.Store(bypassAfter)
+	must.OK(t, open(t, r, "/x").NotLocal())
 }

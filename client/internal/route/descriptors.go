@@ -32,7 +32,7 @@ func (f *Reader) NotLocal() error {
 	switch m, _ := f.router.members.now(); {
 	case m != nil && !m.hosts[f.router.cfg.HostID]:
 		return errNoLocalWorker
-	case f.size <= smallFile && f.router.declined.has(f.id):
+	case f.bypassedKeeper() != "":
 		return errDeclined
 	}
 	return nil
@@ -81,11 +81,13 @@ func (f *Reader) Descriptor(ctx context.Context, until time.Time, o blockio.Desc
 			continue
 		}
 		o.Fill = o.Fill && i == 0 && !w.replica
-		o.Optional = w.replica && f.size <= smallFile && f.choice.Load() == nil // saves the first read a request
+		o.Optional = w.optional && f.begins() // saves the first read a request
 		p := f.router.workers.descriptor(ctx, w, t, o)
-		if o.Optional && errors.Is(p.Err, errs.NoSpace) {
-			f.noteDeclined()
-			p.Err = errDeclined
+		if o.Optional {
+			declined := errors.Is(p.Err, errs.NoSpace)
+			if f.noteKeeper(declined); declined {
+				p.Err = errDeclined
+			}
 		}
 		if !errors.Is(p.Err, errNoDescriptors) {
 			return w.id, p

@@ -115,7 +115,7 @@ func (h *hedge) late(ctx context.Context) {
 	h.mu.Unlock()
 
 	if v.from, v.err = r.workers.get(to); v.err == nil {
-		v.err = r.workers.readAt(ctx, v.from, v.t, &Piece{Offset: v.off, Buf: v.p}, m, to)
+		v.err = r.workers.readAt(ctx, v.from, v.t, &Piece{Offset: v.off, Buf: v.p}, v.f.readOptions(m, to, false))
 	}
 	h.mu.Lock()
 	h.inFlight--

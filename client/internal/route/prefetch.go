@@ -16,12 +16,11 @@ const prefetchTimeout = 2 * time.Second
 type prefetchFunc func(ctx context.Context, tickets []*block.Ticket, o blockio.PrefetchOptions) error
 
 // Prefetch asks the owners of files to fetch their beginnings, and returns when all have answered or
-// timed out. A hint is not retried, and a slow worker does not delay those of others. With o.Replica it
-// asks instead the workers of this host that would keep replicas.
+// timed out. A hint is not retried, and a slow worker does not delay those of others.
 func (r *Router) Prefetch(ctx context.Context, files []*Reader, o blockio.PrefetchOptions) {
 	byOwner := make(map[member][]*block.Ticket)
 	for _, f := range files {
-		if w, ok := f.firstWorker(o.Replica); ok && w.replica == o.Replica && !f.Ticket().Unsettled && !Expired(f.Ticket(), time.Now()) {
+		if w, ok := f.firstWorker(false); ok && !f.Ticket().Unsettled && !Expired(f.Ticket(), time.Now()) {
 			byOwner[w] = append(byOwner[w], f.Ticket())
 		}
 	}

@@ -39,6 +39,8 @@ type Reader struct {
 	replaced atomic.Bool  // the path has another version, so renewals have stopped
 
 	declinedUntil atomic.Int64         // by the router's clock; see declinedFor
+	uncounted     atomic.Int64         // bytes until the keeper counts another read; see begins
+	shared        atomic.Bool          // other hosts read the file too
 	lastLoss      atomic.Pointer[loss] // that has counted
 }
 
@@ -73,6 +75,7 @@ type Piece struct {
 func (f *Reader) ReadPiece(ctx context.Context, until time.Time, r *Piece) error {
 	t := f.ticket.Load()
 	m, _ := f.router.members.now()
+	defer f.uncounted.Add(-int64(len(r.Buf)))
 	var first, said error
 	var by block.WorkerID
 	if m != nil && !renewalDue(t, time.Now()) {
@@ -102,15 +105,15 @@ func (f *Reader) ReadPiece(ctx context.Context, until time.Time, r *Piece) error
 	return f.readWithRetries(budget, until, r, false, said)
 }
 
-// tryFirst reads from the first choice, and from the new one if that declines. It returns the worker
-// whose outcome it reports; nil if none was worth trying.
+// tryFirst reads from the first choice, and from the new one if that declines: at most the keeper, the owner
+// and both again. It returns the worker whose outcome it reports; nil if none was worth trying.
 func (f *Reader) tryFirst(ctx context.Context, until time.Time, t *block.Ticket, r *Piece, m *membership) (*member, error) {
-	for range 2 {
+	for range 4 {
 		w := f.firstChoice(m, f.key(r))
 		if w == nil || !f.router.workers.worthTrying(w.id) {
 			break
 		}
-		if err := f.try(ctx, until, w, t, r, m); !errors.Is(err, errDeclined) {
+		if err := f.try(ctx, until, w, t, r, m, true); !errors.Is(err, errDeclined) {
 			return w, err
 		}
 	}
@@ -181,12 +184,12 @@ func (f *Reader) readWithRetries(ctx context.Context, until time.Time, r *Piece,
 		}
 		for i := range owners {
 			w := &owners[i]
-			err := f.try(ctx, until, w, t, r, m)
+			err := f.try(ctx, until, w, t, r, m, false)
 			if ticketRefused(err, t) && !renewed && ctx.Err() == nil {
 				renewed = true
 				if again := f.renewRefused(ctx, t); again != nil {
 					t = again
-					err = f.try(ctx, until, w, t, r, m)
+					err = f.try(ctx, until, w, t, r, m, false)
 				}
 			}
 			switch {
@@ -218,7 +221,7 @@ func (f *Reader) tryOthers(ctx context.Context, until time.Time, by block.Worker
 	}
 	owners := f.owners(m, f.key(r), f.router.cfg.Owners, f.router.workers.tripped)
 	for i := range owners {
-		if owners[i].id != by && ctx.Err() == nil && f.try(ctx, until, &owners[i], t, r, m) == nil {
+		if owners[i].id != by && ctx.Err() == nil && f.try(ctx, until, &owners[i], t, r, m, false) == nil {
 			return nil
 		}
 	}
@@ -237,7 +240,7 @@ func spent(ctx context.Context, last error) error {
 }
 
 // try reads from w, and hedges the read if w is slow.
-func (f *Reader) try(ctx context.Context, until time.Time, w *member, t *block.Ticket, r *Piece, m *membership) error {
+func (f *Reader) try(ctx context.Context, until time.Time, w *member, t *block.Ticket, r *Piece, m *membership, first bool) error {
 	began := time.Now()
 	if latest := began.Add(f.router.cfg.ReadTimeout); latest.Before(until) {
 		until = latest
@@ -253,9 +256,12 @@ func (f *Reader) try(ctx context.Context, until time.Time, w *member, t *block.T
 	if len(m.placement.Workers) > 1 {
 		h = startHedge(ctx, cancel, hedgedRead{f: f, from: x, t: t, key: f.key(r), p: r.Buf, off: r.Offset, began: began}, until)
 	}
-	err = f.router.workers.readAt(attempt, x, t, r, m, w)
-	if errors.Is(err, errDeclined) {
-		f.noteDeclined()
+	o := f.readOptions(m, w, first)
+	err = f.router.workers.readAt(attempt, x, t, r, o)
+	if o.MayCopy && errors.Is(err, errDeclined) {
+		f.noteShared()
+	} else if w.optional {
+		f.noteKeeper(errors.Is(err, errDeclined))
 	}
 	if h != nil {
 		err = h.finish(attempt, err)

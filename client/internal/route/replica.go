@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"millrace/block"
+	"millrace/blockio"
 	"millrace/internal/errs"
 )
 
@@ -32,6 +33,31 @@ func (f *Reader) mayKeepReplica(m *membership) bool {
 // declinedLeft returns for how much longer reads go past the worker of this host.
 func (f *Reader) declinedLeft() time.Duration {
 	return max(time.Duration(f.declinedUntil.Load()-f.router.clock.now()), 0)
+}
+
+// readOptions returns those of a read from w. Only the first choice may send the reader to the keeper.
+func (f *Reader) readOptions(m *membership, w *member, first bool) blockio.ReadOptions {
+	o := blockio.ReadOptions{Priority: blockio.PriorityRead, PlacementEpoch: m.placement.Epoch, Replica: w.replica, Optional: w.optional}
+	if w.optional {
+		o.Begins, o.Shared = f.begins(), f.shared.Load()
+	} else if first && f.size >= bulkSize && !w.here && !f.shared.Load() {
+		o.MayCopy = f.declinedLeft() > 0
+	}
+	return o
+}
+
+// begins reports whether the keeper is to count a read of the file: at first, and again when clearly more
+// bytes have been read than the file has, since a program may keep it open for all its epochs.
+func (f *Reader) begins() bool {
+	return f.uncounted.Load() <= 0 && f.uncounted.Swap(f.size+f.size/2+1) <= 0
+}
+
+// noteShared sends the reads to the keeper, since the owner has seen other hosts read the file.
+func (f *Reader) noteShared() {
+	if !f.shared.Swap(true) {
+		f.declinedUntil.Store(0)
+	}
+	f.choice.Store(nil)
 }
 
 func (f *Reader) avoidKeeper() {

@@ -2,10 +2,12 @@ package route
 
 import (
 	"path/filepath"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"millrace/block"
+	"millrace/blockio"
 	"millrace/client/internal/workertest"
 	"millrace/internal/errs"
 )
@@ -45,6 +47,58 @@ func TestDeclinedReadsGoToTheOwner(t *testing.T) {
 	}
 	if asked, served := local.Reads.Load(), c.workers[c.owner(tk, 0, 0)].Reads.Load(); asked != 20 || served != 20 || r.workers.tripped(local.ID) {
 		t.Errorf("%d reads were declined and %d served; circuit breaker open: %v", asked, served, r.workers.tripped(local.ID))
+	}
+}
+
+func TestOwnerSendsReadersOfASharedFileToTheKeeper(t *testing.T) {
+	for name, hasRoom := range map[string]bool{"with room": true, "without": false} {
+		c := newCluster(t, 3)
+		tk := c.master.addFile("/x", "1", bulkSize, bulkSize, time.Time{})
+		r, local := besideWorker(t, c, tk)
+		owner := c.workers[c.owner(tk, 0, 0)]
+		var shared atomic.Bool
+		var begun, served atomic.Int64
+		owner.DeclineIf(func(req blockio.ReadRequest) bool { return req.MayCopy && shared.Load() })
+		local.DeclineIf(func(req blockio.ReadRequest) bool {
+			if req.Begins {
+				begun.Add(1)
+			}
+			if req.Shared && hasRoom {
+				served.Add(1)
+				return false
+			}
+			return true
+		})
+		f := open(t, r, "/x")
+		for i := range int64(8) {
+			shared.Store(i >= 3)
+			check(t, f, workertest.BytesOf(tk), i<<20, 1<<20)
+		}
+		if n := served.Load(); begun.Load() != 1 || n != map[bool]int64{true: 5}[hasRoom] || r.workers.tripped(owner.ID) {
+			t.Errorf("%s: the keeper has counted %d reads, and served %d pieces; the owner's circuit breaker is open: %v", name, begun.Load(), n, r.workers.tripped(owner.ID))
+		}
+	}
+}
+
+func TestAFileThatStaysOpenIsCountedAgain(t *testing.T) {
+	c := newCluster(t, 3)
+	tk := c.master.addFile("/x", "1", 1000, 1<<20, time.Time{})
+	r, local := besideWorker(t, c, tk)
+	var begun atomic.Int64
+	local.DeclineIf(func(req blockio.ReadRequest) bool {
+		if req.Begins {
+			begun.Add(1)
+		}
+		return false
+	})
+	f := open(t, r, "/x")
+	for pass, want := range []int64{1, 2, 2, 3} {
+		for off := int64(0); off < 1000; off += 100 {
+			check(t, f, workertest.BytesOf(tk), off, 100)
+		}
+		if begun.Load() != want {
+			t.Fatalf("%d reads are counted after pass %d, want %d", begun.Load(), pass+1, want)
+		}
 	}
 }
 

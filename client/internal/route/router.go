@@ -7,9 +7,10 @@
 // breaker opens and the next owner is asked, which reads through to the under-store. If it
 // is slower than it used to be, the read is hedged: the next owner is asked as well.
 //
-// The worker of this host may decline to keep a replica (replica.go). That is no failure: the open
-// file is read from the owners, and the worker is asked again a second later. Declined small
-// files are remembered, and their reads are reported in batches (declined.go).
+// The worker of this host, the keeper, declines to keep a replica unless it has evidence for one (replica.go).
+// That is no failure: the open file is read from the owners, and the keeper is asked again a second later,
+// or when an owner says that several hosts read the file. While the keeper declines all small files,
+// their reads are only reported to it, in batches (declined.go).
 //
 // Invariants:
 //   - A Reader reads one version. Its ticket is only replaced by one for the same file ID.

@@ -173,8 +173,8 @@ func (w *Worker) close() {
 	}
 }
 
-// readAt reads from the worker x, on one of its connections, in the role that m has given it.
-func (w *workers) readAt(ctx context.Context, x *Worker, t *block.Ticket, r *Piece, m *membership, role *member) error {
+// readAt reads from the worker x, on one of its connections.
+func (w *workers) readAt(ctx context.Context, x *Worker, t *block.Ticket, r *Piece, o blockio.ReadOptions) error {
 	s, cost := x.readSlot(), int64(max(len(r.Buf), minReadCost))
 	s.inFlight.Add(cost)
 	defer s.inFlight.Add(-cost)
@@ -184,7 +184,6 @@ func (w *workers) readAt(ctx context.Context, x *Worker, t *block.Ticket, r *Pie
 		if err != nil {
 			return err
 		}
-		o := blockio.ReadOptions{Priority: blockio.PriorityRead, PlacementEpoch: m.placement.Epoch, Replica: role.replica, Optional: role.optional}
 		if r.Worker == x.id && c.hasFD {
 			r.InPlace, err = c.readInPlace(ctx, t, r, o)
 		} else {
@@ -195,7 +194,7 @@ func (w *workers) readAt(ctx context.Context, x *Worker, t *block.Ticket, r *Pie
 		}
 		return err
 	})
-	if role.optional && (errors.Is(err, errs.NoSpace) || errors.Is(err, errDeclined)) {
+	if (o.Optional || o.MayCopy) && (errors.Is(err, errs.NoSpace) || errors.Is(err, errDeclined)) {
 		x.record(ctx, nil)
 		return errDeclined
 	}

@@ -32,9 +32,14 @@ type Worker struct {
 
 	Handler blockio.Handler // serves instead of the Worker, if it is set
 
+	declines atomic.Pointer[func(blockio.ReadRequest) bool]
+
 	mu   sync.Mutex
 	fail func(t *block.Ticket, e block.Extent) error
 }
+
+// DeclineIf makes it answer reads with errs.NoSpace where f says so.
+func (w *Worker) DeclineIf(f func(blockio.ReadRequest) bool) { w.declines.Store(&f) }
 
 // Serve runs the worker until stop. addr and socket may be "".
 func (w *Worker) Serve(t testing.TB, addr, socket string) (stop func()) {
@@ -103,6 +108,9 @@ func (f *file) Read(_ context.Context, req blockio.ReadRequest, r blockio.Respon
 	f.w.Reads.Add(1)
 	if req.Replica {
 		f.w.Replicas.Add(1)
+	}
+	if declines := f.w.declines.Load(); declines != nil && (*declines)(req) {
+		return errs.NoSpace
 	}
 	if err := f.failure(req.Extent); err != nil {
 		return err
