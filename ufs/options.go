@@ -42,7 +42,7 @@ const (
 )
 
 // The values of OptionPlacement. By default a worker keeps replicas of the files that programs
-// on its host read. With PlacementSpread a file is cached on its owner only.
+// on its host read again, or that several hosts read at once. With PlacementSpread a file is cached on its owner only.
 const (
 	PlacementLocal  = "local"
 	PlacementSpread = "spread"

@@ -51,7 +51,7 @@ func GenericOptions() []Option {
 		{"ttl", Identifies, "DURATION", "lifetime of cached metadata with freshness=ttl (60s)"},
 		{"sync_interval", Tunes, "DURATION", "run `millrace sync` on the whole under-store at this interval (never)"},
 		{"block_size", Identifies, "SIZE", "size of the blocks that files are divided into (64MiB)"},
-		{"placement", Tunes, "local|spread", "local also keeps replicas on the reading hosts; spread does not (local)"},
+		{"placement", Tunes, "local|spread", "local also keeps replicas on hosts that read a file again; spread does not (local)"},
 		{"verify", Identifies, "once|always", "when to verify the checksum of a cached page (once)"},
 		{"write", Writes, "read-only|through|back", "whether files may be changed, and whether a close waits for the under-store or only for the workers (read-only)"},
 		{"read_ahead", Tunes, "on|off", "whether data and listings are fetched before readers ask for them (on)"},
