@@ -90,9 +90,8 @@ type ReadRequest struct {
 	// Optional says that the client would read the whole file here, if this worker finds a copy worth
 	// keeping. If not, it answers a read of a Replica with errs.NoSpace.
 	Optional bool
-	// Begins and Shared go with Optional, and are evidence for a copy: a program begins to read the file, and
-	// the owner has declined a read with MayCopy.
-	Begins, Shared bool
+	// Shared goes with Optional, and is evidence for a copy: the owner has declined a read with MayCopy.
+	Shared bool
 	// MayCopy says that the client could read through a worker of its own host instead. If several hosts
 	// are reading the file at once, this worker answers with errs.NoSpace.
 	MayCopy bool
@@ -133,13 +132,15 @@ type DescriptorOptions struct {
 	// Fill has a file of at most one page that is not cached fetched first, if
 	// that takes no longer than the question may.
 	Fill bool
-	// Optional says that a program begins to read the file: without a descriptor, as an optional replica.
-	// If that read would be declined, the error is errs.NoSpace.
+	// Optional says that without a descriptor, the file is read as an optional replica. If that read would
+	// be declined, the error is errs.NoSpace.
 	Optional bool
+	// WasRead goes with Optional, and reports that this host has read the file from other hosts once more.
+	WasRead bool
 }
 
 func (o DescriptorOptions) flags() uint32 {
-	return flagIf(o.Fill, flagFill) | flagIf(o.Optional, flagOptional)
+	return flagIf(o.Fill, flagFill) | flagIf(o.Optional, flagOptional) | flagIf(o.WasRead, flagWasRead)
 }
 
 // Toucher is a Handler that wants to know what is read through descriptors.

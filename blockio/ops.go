@@ -23,7 +23,6 @@ type ReadOptions struct {
 	Checked bool
 	// The others are as in ReadRequest. Only OpenRead sends Following.
 	Optional  bool
-	Begins    bool
 	Shared    bool
 	MayCopy   bool
 	Following int64
@@ -36,7 +35,7 @@ func (o *ReadOptions) header(op op, handle uint32, payload []byte) header {
 		Op: op, Priority: o.Priority, Handle: handle, Block: noBlock,
 		PlacementEpoch: o.PlacementEpoch, TraceID: o.TraceID, Length: uint32(len(payload)),
 		Flags: flagIf(o.CachedOnly, flagCachedOnly) | flagIf(o.Replica, flagReplica) | flagIf(o.ReadThrough, flagReadThrough) |
-			flagIf(o.Referred, flagReferred) | flagIf(o.Optional, flagOptional) | flagIf(o.Begins, flagBegins) |
+			flagIf(o.Referred, flagReferred) | flagIf(o.Optional, flagOptional) |
 			flagIf(o.Shared, flagShared) | flagIf(o.MayCopy, flagMayCopy),
 	}
 }

@@ -4,19 +4,21 @@ import (
 	"cmp"
 	"context"
 	"encoding/binary"
+	"math"
 
 	"millrace/block"
 	"millrace/internal/errs"
 )
 
 // prefetchFixed is the size of a PREFETCH before its tickets.
-const prefetchFixed = 8
+const prefetchFixed = 16
 
 // PrefetchOptions says what to fetch of a file that will probably be read.
 type PrefetchOptions struct {
-	// Length is how many bytes of its beginning; more than MaxReadLength counts as that.
-	Length int64
-	// Priority is PriorityLoad, or PriorityRepair for a file that is to take free space only.
+	// Offset and Length are the range; more than MaxReadLength counts as that.
+	Offset, Length int64
+	// Priority is PriorityLoad for a guess, PriorityRepair for one that is to take free space only, and
+	// PriorityRead if a program has asked for it.
 	Priority Priority
 }
 
@@ -28,14 +30,15 @@ type Prefetcher interface {
 }
 
 func (c *serverConn) preparePrefetch(r *request, b []byte) error {
-	r.prefix = int64(min(binary.LittleEndian.Uint64(b), MaxReadLength))
+	r.hinted.Length = int64(min(binary.LittleEndian.Uint64(b), MaxReadLength))
+	r.hinted.Offset = int64(min(binary.LittleEndian.Uint64(b[8:]), math.MaxInt64-MaxReadLength))
 	return c.prepareTickets(r, "prefetch", b[prefetchFixed:])
 }
 
 // prefetch answers PREFETCH. A refused ticket does not stop the others.
 func (r *request) prefetch() (first error) {
 	defer r.conn.giveRoom(r.size)
-	o := PrefetchOptions{Length: r.prefix, Priority: r.head.Priority}
+	o := PrefetchOptions{Offset: r.hinted.Offset, Length: r.hinted.Length, Priority: r.head.Priority}
 	for _, t := range r.tickets {
 		_, err := r.authorize(t)
 		if err == nil {
@@ -62,7 +65,8 @@ func (c *Conn) Prefetch(ctx context.Context, tickets []*block.Ticket, o Prefetch
 		if err != nil {
 			return err
 		}
-		payload := append(binary.LittleEndian.AppendUint64(nil, uint64(max(o.Length, 0))), packed...)
+		le := binary.LittleEndian
+		payload := append(le.AppendUint64(le.AppendUint64(nil, uint64(max(o.Length, 0))), uint64(max(o.Offset, 0))), packed...)
 		k, head := c.newCall(), header{Op: opPrefetch, Priority: o.Priority, Block: noBlock, Length: uint32(len(payload))}
 		if err := c.do(ctx, op, k, &head, payload); err != nil {
 			return err

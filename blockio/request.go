@@ -42,7 +42,7 @@ type request struct {
 	received *[maxWritePayload]byte // of a WRITE
 
 	tickets []*block.Ticket // of an OPEN_FD or PREFETCH
-	prefix  int64           // of a PREFETCH: the bytes of each file
+	hinted  block.Extent    // of a PREFETCH: the bytes of each file
 	fds     []*os.File      // that an FD or OPEN_FD passes
 	passed  []byte          // what goes with them; nil until there is something
 

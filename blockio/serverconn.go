@@ -451,7 +451,7 @@ func (c *serverConn) prepareRead(r *request, b []byte, g block.Geometry) error {
 		Local: local, Host: c.host, Priority: h.Priority, PlacementEpoch: h.PlacementEpoch, TraceID: h.TraceID,
 		CachedOnly: h.Flags&flagCachedOnly != 0, Optional: h.Flags&flagOptional != 0, Referred: h.Flags&flagReferred != 0,
 		Replica: h.Flags&flagReplica != 0, ReadThrough: h.Flags&flagReadThrough != 0,
-		Begins: h.Flags&flagBegins != 0, Shared: h.Flags&flagShared != 0, MayCopy: h.Flags&flagMayCopy != 0,
+		Shared: h.Flags&flagShared != 0, MayCopy: h.Flags&flagMayCopy != 0,
 	}
 	return nil
 }

@@ -70,7 +70,7 @@ const (
 	flagFill         uint32 = 1 << 1  // fetch a file of one page before its descriptor is passed
 	flagOptional     uint32 = 1 << 2  // the server may decline a replica, with errs.NoSpace
 	flagReferred     uint32 = 1 << 3  // with flagCachedOnly: wait for what is being fetched
-	flagBegins       uint32 = 1 << 4  // with flagOptional: a program begins to read the file
+	flagWasRead      uint32 = 1 << 4  // of FD, with flagOptional: this host has read the file from other hosts
 	flagShared       uint32 = 1 << 5  // with flagOptional: the owner has declined a read with flagMayCopy
 	flagMayCopy      uint32 = 1 << 6  // the server may decline, with errs.NoSpace, if several hosts read the file
 	flagCachedOnly   uint32 = 1 << 16 // answer from the cache or with errs.NotCached

@@ -24,7 +24,7 @@ func (f *openFile) readAhead(ctx context.Context, req blockio.ReadRequest, e blo
 		return
 	}
 	var from readahead.Source = f
-	copies := req.Optional && f.w.admitsReplica(f.t)
+	copies := req.Optional && f.admitsReplica(req)
 	if copies {
 		from = allBlocks{f}
 	}

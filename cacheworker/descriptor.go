@@ -11,6 +11,7 @@ import (
 	"millrace/blockio"
 	"millrace/cacheworker/internal/admit"
 	"millrace/cacheworker/internal/fetch"
+	"millrace/cacheworker/internal/placement"
 	"millrace/internal/errs"
 	"millrace/tier"
 )
@@ -24,13 +25,17 @@ const fillTimeout = 700 * time.Millisecond
 // of it is cached here, or is to be fetched first and comes in time.
 func (f *openFile) Descriptor(ctx context.Context, o blockio.DescriptorOptions) (fd *os.File, base, length int64, err error) {
 	const op = "hand out"
-	if err := f.mayHandOut(); err != nil {
-		return nil, 0, 0, errs.Wrap(err, op, f.t.Path)
+	if o.WasRead {
+		f.w.counters.declined.Add(1)
+		f.w.tier.NoteRead(f.w.owners.FileOf(f.t, placement.Optional))
 	}
-	req := blockio.ReadRequest{Extent: f.t.Geometry().Whole(), Replica: o.Optional, Optional: o.Optional, Begins: o.Optional}
+	req := blockio.ReadRequest{Extent: f.t.Geometry().Whole(), Replica: o.Optional, Optional: o.Optional}
 	role := f.w.owners.RoleOf(f.t, req)
 	if err := f.admit(ctx, req, role); err != nil {
 		return nil, 0, 0, err
+	}
+	if err := f.mayHandOut(); err != nil {
+		return nil, 0, 0, errs.Wrap(err, op, f.t.Path)
 	}
 	if f.t.Geometry().Blocks() > 1 {
 		// A handle of the whole file is made of all its blocks, of which there

@@ -26,11 +26,12 @@ func (w *Worker) Prefetch(ctx context.Context, t *block.Ticket, o blockio.Prefet
 	if err := w.fetcher.Backlog.WaitBelow(ctx, maxBacklog, max(size/backlogShare, 1)); err != nil {
 		return err
 	}
-	e := block.Extent{Length: min(o.Length, t.Length, size/aheadShare)}
-	if w.owners.Spreads(t) { // the other blocks have other owners
-		e.Length = min(e.Length, t.BlockSize)
+	geo := t.Geometry()
+	e := block.Extent{Offset: o.Offset, Length: min(o.Length, size/aheadShare)}.Intersect(geo.Whole())
+	if w.owners.Spreads(t) && !e.IsEmpty() { // the other blocks have other owners
+		e = e.Intersect(geo.Block(geo.BlockOf(e.Offset)))
 	}
-	if w.needsLayout(ctx, t, e) {
+	if e.IsEmpty() || w.needsLayout(ctx, t, e) {
 		return nil
 	}
 	if n := w.prefetch(ctx, fetch.Pages{Ticket: t, Priority: admit.ReadAhead}, e); n > 0 {
@@ -41,7 +42,7 @@ func (w *Worker) Prefetch(ctx context.Context, t *block.Ticket, o blockio.Prefet
 
 // mayFetchAhead reports whether a hint is followed. At the lowest priority it needs free space.
 func (w *Worker) mayFetchAhead(t *block.Ticket, p blockio.Priority) bool {
-	if t.Unsettled || !w.mounts.ReadsAhead(t.MountID) || w.tier.Admits(tier.FileOf(t), "") != nil {
+	if t.Unsettled || p != blockio.PriorityRead && !w.mounts.ReadsAhead(t.MountID) || w.tier.Admits(tier.FileOf(t), "") != nil {
 		return false
 	}
 	return p != blockio.PriorityRepair || w.spareSpace() > 0

@@ -88,3 +88,14 @@ func TestHintsWaitForTheBacklog(t *testing.T) {
 	r.hint(soon(1), all[maxBacklog])
 	r.fetched(maxBacklog+1, maxBacklog+1)
 }
+
+func TestHintOfARange(t *testing.T) {
+	r := newPair(t)
+	tk := r.put("f", 3*mib)
+	r.hint(blockio.PrefetchOptions{Offset: 5 * mib, Length: mib, Priority: blockio.PriorityRead}, tk)
+	r.hint(blockio.PrefetchOptions{Offset: 2 * mib, Length: 2 * mib, Priority: blockio.PriorityRead}, tk)
+	r.fetched(1, mib)
+	if !r.tier.Has(tk.FileID, block.Extent{Offset: 2 * mib, Length: mib}) {
+		t.Error("other bytes were fetched")
+	}
+}

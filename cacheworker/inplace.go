@@ -100,7 +100,6 @@ func (f *openFile) PlaceNow(ctx context.Context, req blockio.ReadRequest, mark u
 // placed counts a read whose bytes were not sent.
 func (f *openFile) placed(req blockio.ReadRequest, hits, misses int64) {
 	f.served(req, req.Extent)
-	f.noteRead(req)
 	f.w.counters.bytesPlaced.Add(req.Extent.Length)
 	if !req.CachedOnly {
 		f.w.counters.pageHits.Add(hits)

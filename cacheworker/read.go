@@ -219,7 +219,6 @@ func (f *openFile) hit(ctx context.Context, req blockio.ReadRequest, pages int64
 		return
 	}
 	f.w.counters.pageHits.Add(pages)
-	f.noteRead(req)
 	f.readAhead(ctx, req, req.Extent, readahead.Hit)
 }
 

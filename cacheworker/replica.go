@@ -25,23 +25,14 @@ func (f *openFile) turnsAway(req blockio.ReadRequest) bool {
 	return req.MayCopy && f.w.crowds.isShared(f.t.FileID, time.Now())
 }
 
-// noteRead counts the beginning of a read of a file of which this host may keep a copy.
-func (f *openFile) noteRead(req blockio.ReadRequest) {
-	if req.Begins {
-		f.w.tier.NoteRead(f.w.owners.FileOf(f.t, placement.Optional), f.w.fetcher.HasTimeForReplicas())
-	}
-}
-
 // admit returns errDeclined if a read is of an optional replica that is not to be filled.
 func (f *openFile) admit(ctx context.Context, req blockio.ReadRequest, role placement.Role) error {
-	f.noteRead(req)
-	if req.Shared && f.w.tier.NoteShared(f.w.owners.FileOf(f.t, placement.Optional)) && f.w.admitsReplica(f.t) {
+	if req.Shared && f.w.tier.NoteShared(f.w.owners.FileOf(f.t, placement.Optional)) && f.admitsReplica(req) {
 		f.catchUp(ctx, req.Extent.Offset)
 	}
-	if role != placement.Optional || f.w.tier.Has(f.t.FileID, req.Extent) || f.w.admitsReplica(f.t) {
+	if role != placement.Optional || f.w.tier.Has(f.t.FileID, req.Extent) || f.admitsReplica(req) {
 		return nil
 	}
-	f.w.counters.declined.Add(1)
 	return errDeclined
 }
 
@@ -55,7 +46,9 @@ func (f *openFile) catchUp(ctx context.Context, off int64) {
 	}
 }
 
-// admitsReplica reports whether an optional replica is to be filled.
-func (w *Worker) admitsReplica(t *block.Ticket) bool {
-	return !w.fetcher.DropsReplicas() && w.tier.AdmitsReplica(w.owners.FileOf(t, placement.Optional))
+// admitsReplica reports whether an optional replica is to be filled. That of a shared file may take
+// any time, since other hosts read from it.
+func (f *openFile) admitsReplica(req blockio.ReadRequest) bool {
+	w := f.w
+	return !w.fetcher.DropsReplicas() && (req.Shared || w.fetcher.HasTimeForReplicas()) && w.tier.AdmitsReplica(w.owners.FileOf(f.t, placement.Optional))
 }

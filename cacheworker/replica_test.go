@@ -13,6 +13,7 @@ import (
 	"millrace/api"
 	"millrace/block"
 	"millrace/blockio"
+	"millrace/cacheworker/internal/placement"
 	"millrace/internal/errs"
 	"millrace/internal/must"
 	"millrace/internal/vfs"
@@ -180,15 +181,20 @@ func TestReplicaNeedsEvidence(t *testing.T) {
 	p := newPair(t)
 	p.place(p.other)
 	tk := p.put("f", mib)
-	_, err := p.descriptorWith(p.put("other", mib), blockio.DescriptorOptions{Optional: true})
+	_, err := p.descriptorWith(tk, blockio.DescriptorOptions{Optional: true, WasRead: true})
 	read := func() error {
-		return p.readWith(p.rig, tk, make([]byte, tk.Length), blockio.ReadOptions{Replica: true, Optional: true, Begins: true})
+		return p.readWith(p.rig, tk, make([]byte, tk.Length), blockio.ReadOptions{Replica: true, Optional: true})
 	}
 	if first := read(); !errors.Is(err, errs.NoSpace) || !errors.Is(first, errs.NoSpace) {
 		t.Fatalf("a descriptor: %v; a read: %v", err, first)
 	}
 	p.other.fetched(0, 0)
-	must.Eventually(t, "a copy of what is read again", func() bool { return read() == nil && p.holds(tk) })
+	must.Eventually(t, "a further report is evidence", func() bool {
+		_, err := p.descriptorWith(tk, blockio.DescriptorOptions{Optional: true, WasRead: true})
+		return errors.Is(err, errs.NotCached)
+	})
+	must.OK(t, read())
+	must.Eventually(t, "the copy", func() bool { return p.holds(tk) })
 }
 
 func TestSharedFileIsCopiedFromItsBeginning(t *testing.T) {
@@ -205,7 +211,7 @@ func TestReplicaWithoutSpaceIsDeclined(t *testing.T) {
 	p.place(p.other)
 	kept, other := p.put("kept", 8*mib), p.put("other", 1000)
 	p.tier.NoteShared(tier.FileOf(other))
-	if !p.w.admitsReplica(other) {
+	if !p.tier.AdmitsReplica(p.w.owners.FileOf(other, placement.Optional)) {
 		t.Fatal("it is declined while there is space")
 	}
 	must.OK(t, p.readOptional(kept))

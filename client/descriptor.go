@@ -139,7 +139,6 @@ func (f *File) descriptor(ctx context.Context, o blockio.DescriptorOptions) (*De
 	h, err := f.local.Get(ctx, o)
 	f.usage.waited(time.Since(began))
 	if err != nil {
-		f.remote.BypassKeeper() // it may never be read
 		return nil, errs.Wrap(err, op, f.entry.Path)
 	}
 	f.usage.tookDescriptor(h.IsFresh())
@@ -158,7 +157,7 @@ func (f *File) UseDescriptor(d *Descriptor) {
 // Descriptors is File.Descriptor for many files at once, with as few requests to the
 // workers of this host as possible. The entries need their tickets. The result is in their
 // order, with nil for each file that is not fully cached on this host, or not handed out.
-// Nothing is fetched. A copy that this host declined at the last read is found after the next one.
+// Nothing is fetched.
 func (c *Client) Descriptors(ctx context.Context, entries []*Entry) []*Descriptor {
 	out := make([]*Descriptor, len(entries))
 	var missing []*Entry

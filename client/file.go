@@ -118,6 +118,12 @@ func (f *File) Close() error {
 	return nil
 }
 
+// Prefetch has the workers that own the file cache it, without sending it here. It returns when most of it
+// has arrived. They may cache less, as for any hint; a load job does not.
+func (f *File) Prefetch(ctx context.Context) error {
+	return errs.Wrap(f.remote.Fetch(ctx), "prefetch", f.entry.Path)
+}
+
 // ReadAt is ReadAtContext without a context; Config.ReadRetryFor bounds it.
 func (f *File) ReadAt(p []byte, off int64) (int, error) {
 	return f.ReadAtContext(context.Background(), p, off)

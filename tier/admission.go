@@ -28,28 +28,25 @@ func (d *dir) touch(u *unit) {
 	d.orderOf(u).touch(u)
 }
 
-// NoteRead says that a program of this host begins to read f, an optional replica. Until its next read,
-// that decides whether it is admitted, and what may be evicted for it. A copy that was begun is wanted
-// without further evidence. Without mayCopy, the read is only counted.
-func (s *Store) NoteRead(f File, mayCopy bool) {
-	if s.Has(f.ID, f.Geometry().Whole()) {
-		return
-	}
+// NoteRead says that a program of this host has read f, an optional replica, from other hosts. Until
+// the next such read, that decides whether it is admitted, and what may be evicted for it.
+func (s *Store) NoteRead(f File) {
 	now, room := s.now(), int64(0)
 	for _, d := range s.current() {
 		room += d.replicaLimit()
 	}
-	since, evidence, counted := s.candidateReads.add(f, now, room)
-	if counted && mayCopy && (evidence || s.hasReplicaOf(f.ID)) {
+	if since, evidence := s.candidateReads.add(f, now, room); evidence {
 		s.want(f, contest{id: f.ID, since: since, now: now})
 	}
 }
 
 // NoteShared says that several hosts are reading f at once, which is evidence for a copy. It reports
-// whether there was none before.
+// whether that is news.
 func (s *Store) NoteShared(f File) (isNew bool) {
-	_, wanted := s.candidateReads.wanted(f.ID)
-	return !wanted && s.want(f, contest{id: f.ID, now: s.now()})
+	if isNew = s.candidateReads.share(f.ID); isNew {
+		s.want(f, contest{id: f.ID, now: s.now()})
+	}
+	return isNew
 }
 
 func (s *Store) hasReplicaOf(id block.FileID) bool {
@@ -64,14 +61,14 @@ func (s *Store) hasReplicaOf(id block.FileID) bool {
 	return found
 }
 
-func (s *Store) want(f File, c contest) (isNew bool) {
+func (s *Store) want(f File, c contest) {
 	var before seconds
 	for _, d := range s.needOf(f).dirs {
 		if before = d.judge(c); before > 0 {
 			break
 		}
 	}
-	return s.candidateReads.want(f.ID, before)
+	s.candidateReads.want(f.ID, before)
 }
 
 // judge returns before when a replica must have been read last to be evicted for a candidate; 0 if none is.
@@ -85,12 +82,15 @@ func (d *dir) judge(c contest) seconds {
 	return 0
 }
 
-// AdmitsReplica reports whether f, an optional replica, should be filled: there is evidence for it, and
-// the rest of it fits into free space or may replace other replicas. Nothing is reserved or evicted.
+// AdmitsReplica reports whether f, an optional replica, should be filled: there is evidence for it or it
+// was begun, and the rest of it fits into free space or may replace other replicas. Nothing is reserved or evicted.
 func (s *Store) AdmitsReplica(f File) bool {
 	before, wanted := s.candidateReads.wanted(f.ID)
 	if !wanted {
-		return false
+		if !s.hasReplicaOf(f.ID) {
+			return false
+		}
+		s.candidateReads.want(f.ID, 0) // saves the next read that search
 	}
 	n := s.needOf(f)
 	return slices.ContainsFunc(n.dirs, func(d *dir) bool {

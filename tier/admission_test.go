@@ -41,9 +41,11 @@ func (h readingHost) read(files ...File) (written int) {
 		h.pass(2 * time.Second)
 		if h.s.Has(f.ID, f.Geometry().Whole()) {
 			h.s.Touch(f.ID, 1)
-		} else if h.s.NoteRead(f, true); h.s.AdmitsReplica(f) {
+		} else if h.s.AdmitsReplica(f) {
 			fill(h.t, h.s, f)
 			written++
+		} else {
+			h.s.NoteRead(f)
 		}
 	}
 	return written
@@ -91,9 +93,9 @@ func TestWhatAHostReadsAgainIsCopied(t *testing.T) {
 		files  int
 		copies []int // after each epoch
 	}{
-		"one file":           {1, []int{0, 1}},
-		"a few":              {3, []int{0, 1, 3}},
-		"all that fit":       {hostCopies, []int{0, hostCopies - longRun + 1, hostCopies}},
+		"one file":           {1, []int{0, 0, 1}},
+		"a few":              {3, []int{0, 0, 2, 3}},
+		"all that fit":       {hostCopies, []int{0, hostCopies - longRun, hostCopies - 1, hostCopies}},
 		"one more than that": {hostCopies + 1, make([]int, 40)},
 	} {
 		h, files, rnd := newReadingHost(t), optionalFiles("set", c.files, 4096), newRand(1)
@@ -105,26 +107,25 @@ func TestWhatAHostReadsAgainIsCopied(t *testing.T) {
 	}
 }
 
-func TestOpensInQuickSuccessionAreOneRead(t *testing.T) {
-	h, f := newReadingHost(t), optionalFiles("set", 1, 4096)[0]
-	for range 100 {
-		h.s.NoteRead(f, true)
-	}
-	if h.s.AdmitsReplica(f) {
-		t.Error("it is admitted")
+func TestReadsInQuickSuccessionAreOne(t *testing.T) {
+	var h history
+	f := optionalFiles("set", 1, 4096)[0]
+	for i, now := range []seconds{5, 5, 6, 6, 7} {
+		if _, evidence := h.add(f, now, mib); evidence != (now == 7) {
+			t.Errorf("read %d: evidence is %v", i, evidence)
+		}
 	}
 }
 
-func TestABusyDiskOnlyPostponesACopy(t *testing.T) {
-	h, f := newReadingHost(t), optionalFiles("set", 1, 4096)[0]
-	for range 3 {
-		h.pass(time.Minute)
-		if h.s.NoteRead(f, false); h.s.AdmitsReplica(f) {
-			t.Fatal("it is admitted")
+func TestAFileThatCannotBeCopiedEndsNoPass(t *testing.T) {
+	h, files, huge := newReadingHost(t), optionalFiles("set", hostCopies, 4096), optionalFiles("huge", 1, mib)[0]
+	for range 4 {
+		for _, f := range files {
+			h.read(f, huge)
 		}
 	}
-	if h.read(f) != 1 {
-		t.Error("the reads were not counted")
+	if n := cachedOf(h.s, files); n != hostCopies {
+		t.Errorf("%d files have copies", n)
 	}
 }
 
@@ -186,9 +187,9 @@ func TestNewDataSetMovesIn(t *testing.T) {
 		pause time.Duration
 		epoch int
 	}{
-		"at once":     {hostCopies, 3 * time.Second, 3},
-		"one model":   {1, 3 * time.Second, 3},
-		"a day later": {hostCopies, 25 * time.Hour, 2},
+		"at once":     {hostCopies, 3 * time.Second, 4},
+		"one model":   {1, 3 * time.Second, 4},
+		"a day later": {hostCopies, 25 * time.Hour, 3},
 	} {
 		t.Run(name, func(t *testing.T) {
 			h, length := newReadingHost(t), int64(hostCopies*4096/c.files)

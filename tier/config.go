@@ -224,7 +224,7 @@ type File struct {
 	// Piecewise says of a replica that other blocks of the file may be owned
 	// here: all that is kept of it is kept as owned, unless it is Optional.
 	Piecewise bool
-	// Optional says of a replica that it evicts only what Store.NoteRead allows. If it is Piecewise
+	// Optional says of a replica that it evicts only idle replicas (admission.go). If it is Piecewise
 	// too, its blocks are replicas beside the owned ones.
 	Optional bool
 }

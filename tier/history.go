@@ -9,9 +9,9 @@ import (
 )
 
 const (
-	// historySlots bounds the files whose reads are remembered. They take 20 bytes each.
+	// historySlots bounds the files whose reads are remembered. They take 24 bytes each.
 	historySlots = 1 << 20
-	// sameRead is for how long further opens of a file belong to the read before, such as a look at its header.
+	// sameRead is for how long further reads of a file count as the same, such as those of a host's ranks.
 	sameRead seconds = 1
 
 	// A read of a file of the previous pass adds one to the run, up to twice longRun, and any other takes
@@ -21,7 +21,7 @@ const (
 	popularLead, meanReads = 5, 64
 )
 
-// history remembers this host's reads of files that it has no complete copy of, and finds those that it
+// history remembers this host's reads of files from other hosts, and finds those that it
 // reads more often than a shuffle among the hosts explains. A file displaces the one that has its slot,
 // which only delays that one's admission. It is safe for concurrent use.
 //
@@ -33,6 +33,7 @@ type history struct {
 	slots             []fileReads // nil before the first read
 	current, previous readPass
 	run               int     // see longRun
+	rereads           bool    // the run says that the previous pass is being read again, and that fits
 	mean              float64 // of how often the recent files had been read
 }
 
@@ -49,6 +50,7 @@ type fileReads struct {
 	pass           uint16 // of the last read
 	count          uint8
 	wanted         bool // there is evidence for a copy
+	shared         bool // see share
 }
 
 // slot returns the entry of a file, which is empty if another file had it. mu is held.
@@ -63,47 +65,55 @@ func (h *history) slot(id block.FileID) *fileReads {
 	return r
 }
 
-// add enters a read, unless it belongs to the one before. It reports whether that is evidence for a copy,
+// add enters a read, unless it counts as the one before. It reports whether that is evidence for a copy,
 // on a host with room for so many bytes of copies, and when the first of the last three reads was, or 0.
-func (h *history) add(f File, now seconds, room int64) (since seconds, evidence, counted bool) {
+func (h *history) add(f File, now seconds, room int64) (since seconds, evidence bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	r := h.slot(f.ID)
 	known := r.count > 0
-	if known && now-r.last <= sameRead {
-		return 0, false, false
+	if known && now-r.last <= sameRead || f.Length > room { // what is never copied would end pass after pass
+		return 0, false
 	}
 	if known && r.pass == h.current.number {
 		h.previous, h.current = h.current, readPass{number: h.current.number + 1}
 	}
 	h.current.files++
 	h.current.bytes += f.Length
-	if known && r.pass == h.previous.number {
+	again := known && r.pass == h.previous.number
+	if again {
 		h.run = min(h.run+1, 2*longRun)
-		evidence = h.run >= min(longRun, h.previous.files) && h.previous.bytes <= room
 	} else {
 		h.run = max(h.run-runPenalty, 0)
 	}
+	h.rereads = again && h.run >= min(longRun, h.previous.files) && h.previous.bytes <= room
 	count := min(r.count, math.MaxUint8-1) + 1
 	h.mean += (float64(count) - h.mean) / meanReads
 	since, *r = r.previous, fileReads{tag: r.tag, last: now, previous: r.last, pass: h.current.number, count: count}
-	return since, evidence || float64(count) >= 2*h.mean+popularLead, true
+	return since, h.rereads || float64(count) >= 2*h.mean+popularLead
 }
 
-// want asks for a copy of a file until its next read, and reports whether that is news. The copy may
-// evict others that were last read before a time.
-func (h *history) want(id block.FileID, evictsBefore seconds) (isNew bool) {
+// share marks a file as one that several hosts read, until its next read. It reports whether that is news.
+func (h *history) share(id block.FileID) (isNew bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	r := h.slot(id)
-	isNew, r.wanted, r.evictsBefore = !r.wanted, true, max(r.evictsBefore, evictsBefore)
+	isNew, r.shared, r.wanted = !r.shared, true, true
 	return isNew
 }
 
-// wanted returns what want was told.
+// want asks for a copy of a file until its next read. The copy may evict others that were last read before a time.
+func (h *history) want(id block.FileID, evictsBefore seconds) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	r := h.slot(id)
+	r.wanted, r.evictsBefore = true, max(r.evictsBefore, evictsBefore)
+}
+
+// wanted returns what want was told. While the previous pass is being read again, all the rest of it is wanted too.
 func (h *history) wanted(id block.FileID) (evictsBefore seconds, ok bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	r := h.slot(id)
-	return r.evictsBefore, r.wanted
+	return r.evictsBefore, r.wanted || h.rereads && r.count > 0 && r.pass == h.previous.number
 }

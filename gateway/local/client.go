@@ -77,6 +77,8 @@ type File interface {
 	// ReadAtContext fills p from off; it is short only with an error, which is io.EOF
 	// at the file's end.
 	ReadAtContext(ctx context.Context, p []byte, off int64) (int, error)
+	// Prefetch has the file cached by its owners.
+	Prefetch(ctx context.Context) error
 	Close() error
 }
 

@@ -39,6 +39,7 @@ type fakeClient struct {
 	onRead func() // is called by each read
 
 	prepared []*client.Entry
+	fetched  []string
 	recall   func(client.Recall)
 }
 
@@ -161,6 +162,13 @@ func (f *fakeClient) OpenEntry(_ context.Context, e *client.Entry) (File, error)
 type fakeFile struct {
 	f *fakeClient
 	e *client.Entry
+}
+
+func (r *fakeFile) Prefetch(context.Context) error {
+	r.f.mu.Lock()
+	defer r.f.mu.Unlock()
+	r.f.fetched = append(r.f.fetched, r.e.Path)
+	return nil
 }
 
 func (r *fakeFile) ReadAtContext(ctx context.Context, p []byte, off int64) (int, error) {

@@ -2,8 +2,6 @@ package local
 
 import (
 	"context"
-	"errors"
-	"io"
 	"sync"
 
 	"millrace/block"
@@ -15,15 +13,12 @@ const (
 	// more are queued. Any others are dropped.
 	prefetchParallel = 16
 	prefetchWaiting  = 4096
-	// prefetchStep is how much of a file is fetched by one read.
-	prefetchStep = 1 << 20
 )
 
 // prefetcher fetches files into the cache that programs said they will read.
 type prefetcher struct {
-	client  Client
-	queue   chan *client.Entry
-	buffers sync.Pool // of *[prefetchStep]byte
+	client Client
+	queue  chan *client.Entry
 }
 
 func newPrefetcher(c Client) *prefetcher {
@@ -66,7 +61,7 @@ func (p *prefetcher) add(entries []*client.Entry) {
 	}
 }
 
-// fetch reads a file to get it cached, unless this host has it already.
+// fetch gets a file cached, unless this host has it already.
 func (p *prefetcher) fetch(ctx context.Context, e *client.Entry) {
 	if d := p.client.Descriptors(ctx, []*client.Entry{e})[0]; d != nil {
 		_ = d.Close() // was only opened
@@ -77,16 +72,7 @@ func (p *prefetcher) fetch(ctx context.Context, e *client.Entry) {
 		return
 	}
 	defer f.Close()
-	b, ok := p.buffers.Get().(*[prefetchStep]byte)
-	if !ok {
-		b = new([prefetchStep]byte)
-	}
-	defer p.buffers.Put(b)
-	for off := int64(0); off < e.Size; off += prefetchStep {
-		if _, err := f.ReadAtContext(ctx, b[:min(prefetchStep, e.Size-off)], off); err != nil && !errors.Is(err, io.EOF) {
-			return
-		}
-	}
+	_ = f.Prefetch(ctx) // it is only a hint
 }
 
 // prefetch looks up files and answers without waiting for their bytes.

@@ -343,7 +343,7 @@ func TestPrefetch(t *testing.T) {
 	must.Eventually(t, "both are fetched", func() bool {
 		f.mu.Lock()
 		defer f.mu.Unlock()
-		return f.reads == 3 && len(f.prepared) == 1
+		return slices.Equal(f.fetched, []string{"/large"}) && f.reads == 0 && len(f.prepared) == 1
 	})
 }
 

@@ -12,7 +12,7 @@ import (
 // Number rises with every change after which a process could misunderstand one of an earlier build: a
 // call, a field, a Raft command or a meaning that the other side needs. Builds with the same number
 // can replace each other one process at a time.
-const Number = 7
+const Number = 8
 
 // Unnumbered is the protocol of release d706dbc8 and of those before it, which send no number.
 const Unnumbered = 1

@@ -46,6 +46,26 @@ func onHost(p *Process) func(*client.Config) {
 	}
 }
 
+// readerOn returns a function that reads all files on the hosts of some workers, by clients that last.
+func (c *Cluster) readerOn(t *testing.T, files map[string]int64, hosts ...*Process) func() {
+	t.Helper()
+	var clients []*client.Client
+	for _, p := range hosts {
+		cl, err := c.Client(t.Context(), onHost(p))
+		must.OK(t, err)
+		t.Cleanup(func() { cl.Close() })
+		clients = append(clients, cl)
+	}
+	return func() {
+		t.Helper()
+		for _, cl := range clients {
+			for name, size := range files {
+				must.OK(t, readWhole(t.Context(), cl, name, size))
+			}
+		}
+	}
+}
+
 // TestReplicas reads the same files on every one of three hosts: the
 // under-store gives each once, and the first read makes no copy. What a host has read
 // again it reads without anybody else, also when all the other workers are dead.
@@ -55,23 +75,11 @@ func TestReplicas(t *testing.T) {
 	c := start(t, 1, 3, func(cfg *Config) { ofOwnHosts(cfg); noHedges(cfg) })
 	files := c.source(t, count, size, "ttl=100ms")
 	c.settled(t, files)
-	readOn := func(p *Process) {
-		t.Helper()
-		cl, err := c.Client(t.Context(), onHost(p))
-		must.OK(t, err)
-		defer cl.Close()
-		for name, size := range files {
-			must.OK(t, readWhole(t.Context(), cl, name, size))
-		}
-	}
+	readOn := func(p *Process) { c.readerOn(t, files, p)() }
 	const given = "millrace_worker_descriptors_total"
 	const sent, served = "millrace_worker_peer_sent_bytes_total", "millrace_worker_bytes_served_total"
 	first, probed := c.Workers()[0], c.sum(t, ufsBytes)
-	readAll := func() {
-		for _, p := range c.Workers() {
-			readOn(p)
-		}
-	}
+	readAll := c.readerOn(t, files, c.Workers()...)
 	readAll()
 	if n, through := c.sum(t, cachedBytes), c.sum(t, sent); n != count*size || through != 0 {
 		t.Errorf("after the first reads %v bytes are cached, want %d; workers sent each other %v", n, count*size, through)
@@ -194,17 +202,7 @@ func TestReplicasFollowTheirObjects(t *testing.T) {
 	c := start(t, 1, 2, func(cfg *Config) { ofOwnHosts(cfg); noHedges(cfg) })
 	files := c.source(t, count, size, "ttl=100ms")
 	c.settled(t, files)
-	readAll := func() {
-		t.Helper()
-		for _, p := range c.Workers() {
-			cl, err := c.Client(t.Context(), onHost(p))
-			must.OK(t, err)
-			for name, size := range files {
-				must.OK(t, readWhole(t.Context(), cl, name, size))
-			}
-			must.OK(t, cl.Close())
-		}
-	}
+	readAll := c.readerOn(t, files, c.Workers()...)
 	c.readUntilCached(t, 2*count*size, readAll)
 	if n := c.sum(t, replicaBytes); n < count*size {
 		t.Fatalf("%v bytes of replicas, want those of %d files on one of two workers each", n, count)
@@ -230,16 +228,11 @@ func TestSpread(t *testing.T) {
 	c := start(t, 1, 3, func(cfg *Config) { ofOwnHosts(cfg); noHedges(cfg) })
 	files := c.source(t, count, size, "placement=spread", "ttl=100ms")
 	c.settled(t, files)
-	for _, p := range c.Workers() {
-		cl, err := c.Client(t.Context(), onHost(p))
-		must.OK(t, err)
-		for name, size := range files {
-			must.OK(t, readWhole(t.Context(), cl, name, size))
-		}
-		must.OK(t, cl.Close())
+	for range 3 {
+		c.readerOn(t, files, c.Workers()...)()
 	}
 	if n, asked := c.sum(t, cachedBytes), c.sum(t, "millrace_worker_replicas_declined_total"); n != count*size || asked != 0 {
-		t.Errorf("%v bytes are cached, want each of %d once; %v copies were asked for", n, count*size, asked)
+		t.Errorf("%v bytes are cached, want each of %d once; %v reads count as evidence for copies", n, count*size, asked)
 	}
 }
 
@@ -283,7 +276,7 @@ func TestFilesWithoutCopies(t *testing.T) {
 		epoch(askDescriptor)
 		eventually(t, "the client reports its reads, in batches", func() bool { return c.sum(t, declined) >= d+max(elsewhere, 1) })
 		if r, d = c.sum(t, relayed)-r, c.sum(t, declined)-d; r != 0 || d != elsewhere {
-			t.Errorf("%v bytes went through the host's worker, which declined %v times for %v files", r, d, elsewhere)
+			t.Errorf("%v bytes went through the host's worker, which knows of %v reads of %v files", r, d, elsewhere)
 		}
 	}
 	if n := c.sum(t, "millrace_tier_evicted_bytes_total"); n != 0 {
@@ -327,4 +320,27 @@ func TestCopyOfASpreadFile(t *testing.T) {
 		w.Kill()
 	}
 	must.OK(t, checkWhole(f, name, size))
+}
+
+// TestPrefetchSendsNothingHere, from the owners of all blocks.
+func TestPrefetchSendsNothingHere(t *testing.T) {
+	t.Parallel()
+	const name, size = "/f0000.bin", 20 << 20
+	c := start(t, 1, 3, func(cfg *Config) {
+		ofOwnHosts(cfg)
+		noHedges(cfg)
+		cfg.MasterTOML = `whole_file_limit = "1KiB"`
+	})
+	c.settled(t, c.source(t, 1, size, "ttl=100ms", "block_size=2MiB", "read_ahead=off"))
+	cl, err := c.Client(t.Context(), onHost(c.Workers()[0]))
+	must.OK(t, err)
+	defer cl.Close()
+	f, err := cl.Open(t.Context(), name)
+	must.OK(t, err)
+	defer f.Close()
+	must.OK(t, f.Prefetch(t.Context()))
+	eventually(t, "all is cached once", func() bool { return c.sum(t, cachedBytes) == size })
+	if n := c.sum(t, "millrace_worker_bytes_served_total"); n > 10 {
+		t.Errorf("%v bytes were sent", n)
+	}
 }

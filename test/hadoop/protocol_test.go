@@ -281,7 +281,7 @@ func TestReadersGoWhereTheBytesAre(t *testing.T) {
 	testmode.Long(t)
 	t.Parallel()
 	dir := localTree(t, map[string][]byte{"f": []byte("bytes")})
-	// An OPEN reads one byte. A local copy or a hedge would then give the other host the file too.
+	// An OPEN reads one byte. A hedge would then give the other host the file too.
 	s := newSite(t, func(cfg *harness.Config) {
 		cfg.Workers, cfg.Hosts, cfg.Env = 2, true, append(cfg.Env, "MILLRACE_CLIENT_HEDGE_THRESHOLD=1h")
 		cfg.Env = append(cfg.Env, "MILLRACE_SECURITY_MODE=off") // or a caller without a token stays at its own gateway

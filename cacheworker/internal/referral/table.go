@@ -31,7 +31,8 @@
 // once:
 //   - A worker gives up on an owner or source after 2 times peer_timeout if that does not answer a new connection
 //     either. Otherwise it waits 8 times that, and once more for each hop from the owner.
-//   - A reader hedges a request to its own host's worker after 4 s; sooner if that or the owner has failed or is suspect.
+//   - A reader on a host with a worker hedges a request after 4 s; sooner if the worker that it asked, or the owner, has
+//     failed or is suspect.
 package referral
 
 import (

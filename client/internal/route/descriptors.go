@@ -29,11 +29,8 @@ func (f *Reader) ServedBy() block.WorkerID {
 
 // NotLocal returns why asking for the file's descriptor is useless, or nil. It never waits.
 func (f *Reader) NotLocal() error {
-	switch m, _ := f.router.members.now(); {
-	case m != nil && !m.hosts[f.router.cfg.HostID]:
+	if m, _ := f.router.members.now(); m != nil && !m.hosts[f.router.cfg.HostID] {
 		return errNoLocalWorker
-	case f.bypassedKeeper() != "":
-		return errDeclined
 	}
 	return nil
 }
@@ -81,13 +78,16 @@ func (f *Reader) Descriptor(ctx context.Context, until time.Time, o blockio.Desc
 			continue
 		}
 		o.Fill = o.Fill && i == 0 && !w.replica
-		o.Optional = w.optional && f.begins() // saves the first read a request
-		p := f.router.workers.descriptor(ctx, w, t, o)
-		if o.Optional {
-			declined := errors.Is(p.Err, errs.NoSpace)
-			if f.noteKeeper(declined); declined {
-				p.Err = errDeclined
+		o.Optional = w.replica && f.choice.Load() == nil // saves the first read a request
+		p := blockio.Passed{Err: errs.NoSpace}
+		if !o.Optional || !f.router.bypass.skips(t) {
+			if p = f.router.workers.descriptor(ctx, w, t, o); o.Optional {
+				f.router.bypass.notePassed(t, p)
 			}
+		}
+		if o.Optional && errors.Is(p.Err, errs.NoSpace) {
+			f.avoidKeeper()
+			p.Err = errDeclined
 		}
 		if !errors.Is(p.Err, errNoDescriptors) {
 			return w.id, p

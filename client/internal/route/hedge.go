@@ -141,7 +141,7 @@ func (h *hedge) late(ctx context.Context) {
 func (h *hedge) next() (to *member, _ *membership, overdrawn bool) {
 	r := h.read.f.router
 	m, _ := r.members.now()
-	if m == nil || len(h.rivals) == maxRivals || len(h.rivals) == 0 && h.read.staysWithKeeper(m) {
+	if m == nil || len(h.rivals) == maxRivals || len(h.rivals) == 0 && h.read.isPatient(m) {
 		return nil, nil, false
 	}
 	n, silent := r.cfg.Owners, r.workers.silent(h.read.from.id)

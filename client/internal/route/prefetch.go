@@ -54,6 +54,36 @@ func (w *workers) prefetch(ctx context.Context, m *member, tickets []*block.Tick
 	return c.prefetch(ctx, tickets, o)
 }
 
+// fetchStep is how many bytes of a file Fetch asks for at a time.
+const fetchStep = 32 << 20
+
+// Fetch has the owners cache the whole file, and gets one byte of each step, which tells when that has come.
+func (f *Reader) Fetch(ctx context.Context) error {
+	geo := f.Ticket().Geometry()
+	for off := int64(0); off < f.size; {
+		t, err := f.validTicket(ctx)
+		if err != nil {
+			return err
+		}
+		m, _, err := f.router.members.wait(ctx)
+		if err != nil {
+			return err
+		}
+		index := geo.BlockOf(off)
+		e := block.Extent{Offset: off, Length: fetchStep}.Intersect(geo.Block(index))
+		last := Piece{Block: uint32(index), Offset: e.End() - 1, Buf: make([]byte, 1)}
+		for _, w := range m.owners(f.key(&last), f.size, 1, f.router.workers.tripped, false) {
+			// Where the hint fails, the read finds out why.
+			_ = f.router.workers.prefetch(ctx, &w, []*block.Ticket{t}, blockio.PrefetchOptions{Offset: off, Length: e.Length, Priority: blockio.PriorityRead})
+		}
+		if err := f.ReadPiece(ctx, time.Now().Add(f.router.cfg.ReadTimeout), &last); err != nil {
+			return err
+		}
+		off = e.End()
+	}
+	return nil
+}
+
 // IsOwnedHere reports whether a worker of this host fetches the file's beginning from the under-store.
 func (f *Reader) IsOwnedHere() bool {
 	w, ok := f.firstWorker(false)

@@ -39,7 +39,6 @@ type Reader struct {
 	replaced atomic.Bool  // the path has another version, so renewals have stopped
 
 	declinedUntil atomic.Int64         // by the router's clock; see declinedFor
-	uncounted     atomic.Int64         // bytes until the keeper counts another read; see begins
 	shared        atomic.Bool          // other hosts read the file too
 	lastLoss      atomic.Pointer[loss] // that has counted
 }
@@ -75,12 +74,13 @@ type Piece struct {
 func (f *Reader) ReadPiece(ctx context.Context, until time.Time, r *Piece) error {
 	t := f.ticket.Load()
 	m, _ := f.router.members.now()
-	defer f.uncounted.Add(-int64(len(r.Buf)))
 	var first, said error
 	var by block.WorkerID
 	if m != nil && !renewalDue(t, time.Now()) {
 		var w *member
-		f.BypassKeeper()
+		if f.declinedLeft() == 0 && f.bypassesKeeper() {
+			f.avoidKeeper()
+		}
 		if w, first = f.tryFirst(ctx, until, t, r, m); w != nil {
 			if first == nil {
 				return nil
@@ -122,10 +122,11 @@ func (f *Reader) tryFirst(ctx context.Context, until time.Time, t *block.Ticket,
 
 // choice caches which worker the reads of a block try first.
 type choice struct {
-	at    *membership
-	index uint32
-	until time.Time // when to choose again; zero: at the next membership
-	to    *member   // nil if no healthy worker owns the block
+	at     *membership
+	index  uint32
+	shared bool
+	until  time.Time // when to choose again; zero: at the next membership
+	to     *member   // nil if no healthy worker owns the block
 }
 
 // owners returns the workers to ask for a block, best first. These are its first n owners.
@@ -143,10 +144,10 @@ func (f *Reader) owners(m *membership, key block.Key, n int, tripped func(block.
 
 // firstChoice returns the worker to ask first for a block; nil if that one is unhealthy.
 func (f *Reader) firstChoice(m *membership, key block.Key) *member {
-	if r := f.choice.Load(); r != nil && r.at == m && r.index == key.Index && (r.until.IsZero() || time.Now().Before(r.until)) {
+	if r := f.choice.Load(); r != nil && r.at == m && r.index == key.Index && r.shared == f.shared.Load() && (r.until.IsZero() || time.Now().Before(r.until)) {
 		return r.to
 	}
-	r := &choice{at: m, index: key.Index}
+	r := &choice{at: m, index: key.Index, shared: f.shared.Load()}
 	if m.servers(key, f.size) > 1 {
 		r.until = m.hotUntil
 	}
@@ -258,10 +259,13 @@ func (f *Reader) try(ctx context.Context, until time.Time, w *member, t *block.T
 	}
 	o := f.readOptions(m, w, first)
 	err = f.router.workers.readAt(attempt, x, t, r, o)
-	if o.MayCopy && errors.Is(err, errDeclined) {
+	switch declined := errors.Is(err, errDeclined); {
+	case declined && o.MayCopy:
 		f.noteShared()
-	} else if w.optional {
-		f.noteKeeper(errors.Is(err, errDeclined))
+	case w.optional && o.Shared == f.shared.Load(): // or the answer is outdated
+		f.noteKeeper(declined)
+	case err == nil && !w.here:
+		f.noteRemoteRead(m, len(r.Buf))
 	}
 	if h != nil {
 		err = h.finish(attempt, err)

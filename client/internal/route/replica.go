@@ -39,25 +39,27 @@ func (f *Reader) declinedLeft() time.Duration {
 func (f *Reader) readOptions(m *membership, w *member, first bool) blockio.ReadOptions {
 	o := blockio.ReadOptions{Priority: blockio.PriorityRead, PlacementEpoch: m.placement.Epoch, Replica: w.replica, Optional: w.optional}
 	if w.optional {
-		o.Begins, o.Shared = f.begins(), f.shared.Load()
+		o.Shared = f.shared.Load()
 	} else if first && f.size >= bulkSize && !w.here && !f.shared.Load() {
 		o.MayCopy = f.declinedLeft() > 0
 	}
 	return o
 }
 
-// begins reports whether the keeper is to count a read of the file: at first, and again when clearly more
-// bytes have been read than the file has, since a program may keep it open for all its epochs.
-func (f *Reader) begins() bool {
-	return f.uncounted.Load() <= 0 && f.uncounted.Swap(f.size+f.size/2+1) <= 0
-}
-
 // noteShared sends the reads to the keeper, since the owner has seen other hosts read the file.
 func (f *Reader) noteShared() {
-	if !f.shared.Swap(true) {
+	if !f.shared.Load() {
 		f.declinedUntil.Store(0)
+		f.shared.Store(true)
 	}
-	f.choice.Store(nil)
+}
+
+// noteKeeper enters an answer of the keeper.
+func (f *Reader) noteKeeper(declined bool) {
+	if declined {
+		f.avoidKeeper()
+	}
+	f.router.bypass.note(f.Ticket(), declined)
 }
 
 func (f *Reader) avoidKeeper() {
@@ -85,11 +87,11 @@ func (m *membership) withKeeper(owners []member, k block.Key, length int64, trip
 	return owners
 }
 
-// staysWithKeeper reports whether a slow read of a large file is left to the worker of this host for now. The
-// hedges of all hosts that read the file would meet at its owners, and fetch it again.
-func (v *hedgedRead) staysWithKeeper(m *membership) bool {
+// isPatient reports whether a slow read of a large file, on a host that may copy it, is left to its worker for now.
+// The hedges of all hosts that read the file would meet at its next owners, and fetch it again.
+func (v *hedgedRead) isPatient(m *membership) bool {
 	f := v.f
-	if f.size < bulkSize || !m.anyElsewhere || !m.members[v.from.id].here || !f.mayKeepReplica(m) || time.Since(v.began) >= keeperPatience {
+	if f.size < bulkSize || !m.anyElsewhere || !m.anyHere || !f.mayKeepReplica(m) || time.Since(v.began) >= keeperPatience {
 		return false
 	}
 	needed := append(m.placement.Owners(v.key, f.size, 1), v.from.id)

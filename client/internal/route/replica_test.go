@@ -57,12 +57,9 @@ func TestOwnerSendsReadersOfASharedFileToTheKeeper(t *testing.T) {
 		r, local := besideWorker(t, c, tk)
 		owner := c.workers[c.owner(tk, 0, 0)]
 		var shared atomic.Bool
-		var begun, served atomic.Int64
+		var served atomic.Int64
 		owner.DeclineIf(func(req blockio.ReadRequest) bool { return req.MayCopy && shared.Load() })
 		local.DeclineIf(func(req blockio.ReadRequest) bool {
-			if req.Begins {
-				begun.Add(1)
-			}
 			if req.Shared && hasRoom {
 				served.Add(1)
 				return false
@@ -74,30 +71,13 @@ func TestOwnerSendsReadersOfASharedFileToTheKeeper(t *testing.T) {
 			shared.Store(i >= 3)
 			check(t, f, workertest.BytesOf(tk), i<<20, 1<<20)
 		}
-		if n := served.Load(); begun.Load() != 1 || n != map[bool]int64{true: 5}[hasRoom] || r.workers.tripped(owner.ID) {
-			t.Errorf("%s: the keeper has counted %d reads, and served %d pieces; the owner's circuit breaker is open: %v", name, begun.Load(), n, r.workers.tripped(owner.ID))
+		if n := served.Load(); n != map[bool]int64{true: 5}[hasRoom] {
+			t.Errorf("%s: the keeper has served %d pieces", name, n)
 		}
-	}
-}
-
-func TestAFileThatStaysOpenIsCountedAgain(t *testing.T) {
-	c := newCluster(t, 3)
-	tk := c.master.addFile("/x", "1", 1000, 1<<20, time.Time{})
-	r, local := besideWorker(t, c, tk)
-	var begun atomic.Int64
-	local.DeclineIf(func(req blockio.ReadRequest) bool {
-		if req.Begins {
-			begun.Add(1)
-		}
-		return false
-	})
-	f := open(t, r, "/x")
-	for pass, want := range []int64{1, 2, 2, 3} {
-		for off := int64(0); off < 1000; off += 100 {
-			check(t, f, workertest.BytesOf(tk), off, 100)
-		}
-		if begun.Load() != want {
-			t.Fatalf("%d reads are counted after pass %d, want %d", begun.Load(), pass+1, want)
+		for range 20 {
+			if check(t, open(t, r, "/x"), workertest.BytesOf(tk), 0, 1000); r.workers.tripped(owner.ID) {
+				t.Fatalf("%s: the owner's circuit breaker is open", name)
+			}
 		}
 	}
 }
@@ -111,7 +91,7 @@ func TestLargeFilesAreHedgedLate(t *testing.T) {
 	for name, change := range map[string]func(*hedgedRead){
 		"":                func(*hedgedRead) {},
 		"a smaller file":  func(v *hedgedRead) { v.f.size-- },
-		"another host":    func(v *hedgedRead) { v.from = owner },
+		"from the owner":  func(v *hedgedRead) { v.from = owner },
 		"a long wait":     func(v *hedgedRead) { v.began = time.Now().Add(-keeperPatience) },
 		"a silent keeper": func(*hedgedRead) { keeper.mute.Store(true) },
 		"a silent owner":  func(*hedgedRead) { owner.mute.Store(true) },
@@ -120,7 +100,7 @@ func TestLargeFilesAreHedgedLate(t *testing.T) {
 		owner.mute.Store(false)
 		h := hedge{read: hedgedRead{f: open(t, r, "/x"), key: block.Key{File: tk.FileID}, from: keeper, began: time.Now().Add(time.Hour)}}
 		change(&h.read)
-		if to, _, _ := h.next(); (to == nil) != (name == "") {
+		if to, _, _ := h.next(); (to == nil) != (name == "" || name == "from the owner") {
 			t.Errorf("%q: the hedge goes to %v", name, to)
 		}
 	}

@@ -9,8 +9,8 @@
 //
 // The worker of this host, the keeper, declines to keep a replica unless it has evidence for one (replica.go).
 // That is no failure: the open file is read from the owners, and the keeper is asked again a second later,
-// or when an owner says that several hosts read the file. While the keeper declines all small files,
-// their reads are only reported to it, in batches (declined.go).
+// or when an owner says that several hosts read the file. What was read from other hosts is reported to the
+// keeper in batches (reports.go). While it declines nearly all small files, it is not asked about them (bypass.go).
 //
 // Invariants:
 //   - A Reader reads one version. Its ticket is only replaced by one for the same file ID.
@@ -29,8 +29,8 @@
 //   - A read is slow: above that worker's recent p95, and at least 0.1 s. The reader sends a hedged request to the
 //     next owner, and takes the first response. client.hedge_share limits hedging to 5 % of reads, except for
 //     workers that have failed, lost three such races in a row, or are suspect. Neighboring reads of one file that
-//     waited together are one race. millrace_client_hedges_total counts these requests. Large files at the host's
-//     own worker are hedged later.
+//     waited together are one race. millrace_client_hedges_total counts these requests. On a host with a
+//     worker, large files are hedged later.
 //   - The second worker is slow too. The reader tries a third, and so on. A slow worker that does not answer a new
 //     connection within 1 s either is treated as partitioned or frozen, and the hedging limit does not apply. If
 //     all others have failed, the reader retries them rather than wait for it.
@@ -106,7 +106,8 @@ type Router struct {
 	clock           clock
 	members         *members
 	workers         *workers
-	declined        declinedFiles
+	bypass          *bypass
+	reports         *reports
 
 	hedges      *budget
 	hedgesBegun atomic.Int64
@@ -116,17 +117,17 @@ type Router struct {
 // New returns a router. It knows no workers before Run.
 func New(cfg Config, deps Deps) *Router {
 	r := &Router{cfg: cfg, deps: deps, clock: newClock(), hedges: newBudget(cfg.HedgeShare)}
-	r.declined.reads = make(chan declinedRead, maxUnreported)
+	r.bypass, r.reports = newBypass(), newReports()
 	r.workers = newWorkers(&r.cfg)
 	r.members = newMembers(deps.Masters, r.workers.local, deps.Log, r.workers.keep)
 	return r
 }
 
-// Run follows the membership, renews the access token and reports declined files, until ctx ends.
+// Run follows the membership, renews the access token and reports reads to the keepers, until ctx ends.
 func (r *Router) Run(ctx context.Context) {
 	var g sync.WaitGroup
 	g.Go(func() { r.workers.tokens.run(ctx, r.deps.Masters.AccessToken) })
-	g.Go(func() { r.reportDeclined(ctx) })
+	g.Go(func() { r.sendReports(ctx) })
 	r.members.run(ctx)
 	g.Wait()
 }

@@ -29,6 +29,7 @@ type Worker struct {
 
 	Opens, Reads, Closes atomic.Int64
 	Replicas             atomic.Int64 // reads that asked for a replica
+	Reported             atomic.Int64 // reads from other hosts
 
 	Handler blockio.Handler // serves instead of the Worker, if it is set
 
@@ -133,6 +134,9 @@ func (f *file) Read(_ context.Context, req blockio.ReadRequest, r blockio.Respon
 
 // Descriptor hands out nothing. It declines an optional replica if its read would fail.
 func (f *file) Descriptor(_ context.Context, o blockio.DescriptorOptions) (fd *os.File, base, length int64, err error) {
+	if o.WasRead {
+		f.w.Reported.Add(1)
+	}
 	if o.Optional {
 		err = f.failure(f.t.Geometry().Whole())
 	}

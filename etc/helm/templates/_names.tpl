@@ -24,7 +24,7 @@ labels: {{- include "millrace.labels" . | nindent 2 }}
 {{- end }}
 
 {{/* The protocol number of the program that this chart is for. */}}
-{{- define "millrace.protocol" }}7{{ end }}
+{{- define "millrace.protocol" }}8{{ end }}
 
 {{- define "millrace.domain" -}}
 {{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
