@@ -39,12 +39,13 @@ func (h readingHost) read(files ...File) (written int) {
 	h.t.Helper()
 	for _, f := range files {
 		h.pass(2 * time.Second)
-		if h.s.Has(f.ID, f.Geometry().Whole()) {
+		switch {
+		case h.s.Has(f.ID, f.Geometry().Whole()):
 			h.s.Touch(f.ID, 1)
-		} else if h.s.AdmitsReplica(f) {
+		case h.s.AdmitsReplica(f):
 			fill(h.t, h.s, f)
 			written++
-		} else {
+		default:
 			h.s.NoteRead(f)
 		}
 	}

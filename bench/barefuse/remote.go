@@ -82,5 +82,5 @@ func (r *remote) connection() (net.Conn, error) {
 	if err != nil || !withTLS {
 		return s, err
 	}
-	return tls.Client(s, &tls.Config{InsecureSkipVerify: true}), nil //nolint:gosec // only the cipher's cost is of interest
+	return tls.Client(s, &tls.Config{InsecureSkipVerify: true}), nil // only the cipher's cost is of interest
 }

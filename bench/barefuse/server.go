@@ -19,7 +19,7 @@ import (
 
 // server answers the requests of remote mounts, with a thread for each connection.
 type server struct {
-	files []*os.File  // by ID - 1, open from the start
+	files []*os.File  // by ID - 1, open until the process ends
 	tls   *tls.Config // nil: it sends by sendfile
 }
 
@@ -39,7 +39,6 @@ func serve(ctx context.Context, t *tree, url string) error {
 		if err != nil {
 			return err
 		}
-		defer f.Close()
 		s.files = append(s.files, f)
 	}
 	l, err := new(net.ListenConfig).Listen(ctx, "tcp", address)

@@ -76,27 +76,28 @@ func clusterCold(s Sizes) []work.Row {
 }
 
 func clusterCached(s Sizes) []work.Row {
-	const first, third = "first", "third"
+	const first, fourth = "first", "fourth"
 	big, small, baseline := s.big(size.GiB), s.small(), released(noPassthrough)
 	all := append(layouts(), baseline, released(oneHost), system.Disk())
-	thrice := func(d rig.Dataset, read work.Workload) work.Workload {
-		return work.Steps(work.Warm(d), work.Phase(first, read), work.DropCaches, work.Untimed(read), work.Phase(third, read))
+	// The second and third reads make the copies.
+	fourTimes := func(d rig.Dataset, read work.Workload) work.Workload {
+		return work.Steps(work.Warm(d), work.Phase(first, read), work.DropCaches, work.Untimed(read), work.DropCaches, work.Untimed(read), work.Phase(fourth, read))
 	}
 	// The few blocks of one file are spread too unevenly to fit into small caches.
 	forLarge := slices.Clone(all)
 	forLarge[slices.Index(Names(all), smallCaches)] = fourOwners()
-	remote := score.CPU().In(third).Beside(baseline.Name)
+	remote := score.CPU().In(fourth).Beside(baseline.Name)
 	byGateway := distant(small)
 	byGateway.Gateway, byGateway.NoMount = true, true
 	return []work.Row{
 		{
-			Name: "cached-files", Needs: distant(small), DropCaches: true, Systems: all, Work: thrice(small, work.Epoch(small)),
-			Targets: targets{remote.On(noWorker).AtMost(1.5), remote.On(smallCaches).AtMost(1.4), score.BytesWritten(small.Bytes()).In(third).On(smallCaches).AtMost(0.02)},
+			Name: "cached-files", Needs: distant(small), DropCaches: true, Systems: all, Work: fourTimes(small, work.Epoch(small)),
+			Targets: targets{remote.On(noWorker).AtMost(1.5), remote.On(smallCaches).AtMost(1.4), score.BytesWritten(small.Bytes()).In(fourth).On(smallCaches).AtMost(0.02)},
 		},
-		{Name: "cached-large", Needs: distant(big), DropCaches: true, Systems: forLarge, Work: thrice(big, work.InOrder(big)), Targets: targets{remote.On(noWorker).AtMost(1.4)}},
+		{Name: "cached-large", Needs: distant(big), DropCaches: true, Systems: forLarge, Work: fourTimes(big, work.InOrder(big)), Targets: targets{remote.On(noWorker).AtMost(1.4)}},
 		{
-			Name: "read-many", Needs: byGateway, DropCaches: true, Systems: systems{layout(oneHost), layout(noWorker)}, Work: thrice(small, work.ReadMany(small)),
-			Targets: targets{score.CPU().In(third).On(noWorker).BesideKey(score.Key{Row: "cached-files"}).AtMost(0.5)},
+			Name: "read-many", Needs: byGateway, DropCaches: true, Systems: systems{layout(oneHost), layout(noWorker)}, Work: fourTimes(small, work.ReadMany(small)),
+			Targets: targets{score.CPU().In(fourth).On(noWorker).BesideKey(score.Key{Row: "cached-files"}).AtMost(0.5)},
 		},
 	}
 }
