@@ -135,12 +135,10 @@ type DescriptorOptions struct {
 	// Optional says that without a descriptor, the file is read as an optional replica. If that read would
 	// be declined, the error is errs.NoSpace.
 	Optional bool
-	// WasRead goes with Optional, and reports that this host has read the file from other hosts once more.
-	WasRead bool
 }
 
 func (o DescriptorOptions) flags() uint32 {
-	return flagIf(o.Fill, flagFill) | flagIf(o.Optional, flagOptional) | flagIf(o.WasRead, flagWasRead)
+	return flagIf(o.Fill, flagFill) | flagIf(o.Optional, flagOptional)
 }
 
 // Toucher is a Handler that wants to know what is read through descriptors.

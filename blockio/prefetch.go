@@ -18,13 +18,15 @@ type PrefetchOptions struct {
 	// Offset and Length are the range; more than MaxReadLength counts as that.
 	Offset, Length int64
 	// Priority is PriorityLoad for a guess, PriorityRepair for one that is to take free space only, and
-	// PriorityRead if a program has asked for it.
+	// PriorityRead if a program has asked for it. Only then does the answer wait for the bytes.
 	Priority Priority
+	// WasRead makes it a report instead: this host has read the file from other hosts once more.
+	WasRead bool
 }
 
 // Prefetcher is a Handler that takes hints.
 type Prefetcher interface {
-	// Prefetch starts a fetch, or declines without an error. It does not wait for the bytes. The ticket
+	// Prefetch starts a fetch, or declines without an error. The ticket
 	// is as in Handler.Open, and ctx as in File.Read.
 	Prefetch(ctx context.Context, t *block.Ticket, o PrefetchOptions) error
 }
@@ -38,7 +40,7 @@ func (c *serverConn) preparePrefetch(r *request, b []byte) error {
 // prefetch answers PREFETCH. A refused ticket does not stop the others.
 func (r *request) prefetch() (first error) {
 	defer r.conn.giveRoom(r.size)
-	o := PrefetchOptions{Offset: r.hinted.Offset, Length: r.hinted.Length, Priority: r.head.Priority}
+	o := PrefetchOptions{Offset: r.hinted.Offset, Length: r.hinted.Length, Priority: r.head.Priority, WasRead: r.head.Flags&flagWasRead != 0}
 	for _, t := range r.tickets {
 		_, err := r.authorize(t)
 		if err == nil {
@@ -52,7 +54,7 @@ func (r *request) prefetch() (first error) {
 	return first
 }
 
-// Prefetch tells the server of files that will probably be read. It does not wait for their bytes.
+// Prefetch tells the server of files that will probably be read.
 // Without FeaturePrefetch in Hello it is errs.Unsupported.
 func (c *Conn) Prefetch(ctx context.Context, tickets []*block.Ticket, o PrefetchOptions) error {
 	const op = "prefetch at"
@@ -67,7 +69,7 @@ func (c *Conn) Prefetch(ctx context.Context, tickets []*block.Ticket, o Prefetch
 		}
 		le := binary.LittleEndian
 		payload := append(le.AppendUint64(le.AppendUint64(nil, uint64(max(o.Length, 0))), uint64(max(o.Offset, 0))), packed...)
-		k, head := c.newCall(), header{Op: opPrefetch, Priority: o.Priority, Block: noBlock, Length: uint32(len(payload))}
+		k, head := c.newCall(), header{Op: opPrefetch, Priority: o.Priority, Flags: flagIf(o.WasRead, flagWasRead), Block: noBlock, Length: uint32(len(payload))}
 		if err := c.do(ctx, op, k, &head, payload); err != nil {
 			return err
 		}

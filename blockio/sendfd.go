@@ -26,7 +26,7 @@ func (r *request) handOut() (f *os.File, base, length int64, mark uint64, err er
 			return p.PartialDescriptor(r.ctx)
 		}
 	} else if d, ok := r.handle.file.(Descriptors); ok {
-		o := DescriptorOptions{Priority: r.head.Priority, Optional: r.head.Flags&flagOptional != 0, WasRead: r.head.Flags&flagWasRead != 0}
+		o := DescriptorOptions{Priority: r.head.Priority, Optional: r.head.Flags&flagOptional != 0}
 		o.Fill = r.head.Flags&flagFill != 0 && len(r.tickets) < 2
 		f, base, length, err = d.Descriptor(r.ctx, o)
 		return f, base, length, 0, err

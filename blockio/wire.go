@@ -26,7 +26,7 @@ const (
 	opOpenFD   op = 11   // payload: up to MaxDescriptors tickets; OPEN, FD and CLOSE of each in one
 	opPass     op = 12   // payload: a pass, in place of the one before
 	opDescribe op = 13   // payload: a query, then a ticket; asks for the object's metadata
-	opPrefetch op = 14   // payload: a length, then tickets as in opOpenFD; a hint to fetch their beginnings
+	opPrefetch op = 14   // payload: a length and an offset, then tickets as in opOpenFD; a hint to fetch that range
 	opRefer    op = 15   // payload: readPayload, a Lag, then a ticket; asks which workers to read from
 	opData     op = 0x80 // bytes, in order
 	opEnd      op = 0x81 // the outcome; the last frame of a request
@@ -70,7 +70,7 @@ const (
 	flagFill         uint32 = 1 << 1  // fetch a file of one page before its descriptor is passed
 	flagOptional     uint32 = 1 << 2  // the server may decline a replica, with errs.NoSpace
 	flagReferred     uint32 = 1 << 3  // with flagCachedOnly: wait for what is being fetched
-	flagWasRead      uint32 = 1 << 4  // of FD, with flagOptional: this host has read the file from other hosts
+	flagWasRead      uint32 = 1 << 4  // of PREFETCH: no hint, but a report that this host has read the files from other hosts
 	flagShared       uint32 = 1 << 5  // with flagOptional: the owner has declined a read with flagMayCopy
 	flagMayCopy      uint32 = 1 << 6  // the server may decline, with errs.NoSpace, if several hosts read the file
 	flagCachedOnly   uint32 = 1 << 16 // answer from the cache or with errs.NotCached

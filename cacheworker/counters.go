@@ -104,7 +104,7 @@ func (c *counters) register(reg prometheus.Registerer, ahead *readahead.Tracker)
 		counterOf("page_hits_total", "Pages that reads found in the cache.", nil, &c.pageHits),
 		counterOf("page_misses_total", "Pages that reads did not find in the cache.", nil, &c.pageMisses),
 		counterOf("unkept_bytes_total", "Bytes served that could not be kept.", nil, &c.bypassedBytes),
-		counterOf("replicas_declined_total", "Files that this host has read from their owners, since no copy is kept here.", nil, &c.declined),
+		counterOf("replicas_declined_total", "Times that this host has read a file from its owners, since no copy is kept here.", nil, &c.declined),
 		counterOf("descriptors_total", "Descriptors of cached files handed to programs on this host.", nil, &c.handedOut),
 		counterOf("peer_read_bytes_total", "Bytes of files had from other workers.", nil, &c.origins.PeerBytes),
 		counterOf("peer_referred_bytes_total", "Bytes of files had from workers to which their owner referred this one.", nil, &c.origins.ReferredBytes),

@@ -11,7 +11,6 @@ import (
 	"millrace/blockio"
 	"millrace/cacheworker/internal/admit"
 	"millrace/cacheworker/internal/fetch"
-	"millrace/cacheworker/internal/placement"
 	"millrace/internal/errs"
 	"millrace/tier"
 )
@@ -25,10 +24,6 @@ const fillTimeout = 700 * time.Millisecond
 // of it is cached here, or is to be fetched first and comes in time.
 func (f *openFile) Descriptor(ctx context.Context, o blockio.DescriptorOptions) (fd *os.File, base, length int64, err error) {
 	const op = "hand out"
-	if o.WasRead {
-		f.w.counters.declined.Add(1)
-		f.w.tier.NoteRead(f.w.owners.FileOf(f.t, placement.Optional))
-	}
 	req := blockio.ReadRequest{Extent: f.t.Geometry().Whole(), Replica: o.Optional, Optional: o.Optional}
 	role := f.w.owners.RoleOf(f.t, req)
 	if err := f.admit(ctx, req, role); err != nil {

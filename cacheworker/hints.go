@@ -7,6 +7,7 @@ import (
 	"millrace/blockio"
 	"millrace/cacheworker/internal/admit"
 	"millrace/cacheworker/internal/fetch"
+	"millrace/cacheworker/internal/placement"
 	"millrace/tier"
 )
 
@@ -19,7 +20,14 @@ func (w *Worker) Prefetch(ctx context.Context, t *block.Ticket, o blockio.Prefet
 	if err := w.checkTicket(ctx, t); err != nil {
 		return err
 	}
-	if !w.mayFetchAhead(t, o.Priority) {
+	switch {
+	case o.WasRead:
+		w.counters.declined.Add(1)
+		w.tier.NoteRead(w.owners.FileOf(t, placement.Optional))
+		return nil
+	case o.Priority == blockio.PriorityRead:
+		return w.fetchAndWait(ctx, t, block.Extent{Offset: o.Offset, Length: o.Length}.Intersect(t.Geometry().Whole()))
+	case !w.mayFetchAhead(t, o.Priority):
 		return nil
 	}
 	size, _ := w.cacheSpace()
@@ -40,9 +48,26 @@ func (w *Worker) Prefetch(ctx context.Context, t *block.Ticket, o blockio.Prefet
 	return nil
 }
 
+// fetchAndWait reads e for nobody, so that it is cached afterwards.
+func (w *Worker) fetchAndWait(ctx context.Context, t *block.Ticket, e block.Extent) error {
+	if e.IsEmpty() || t.Unsettled || w.tier.Admits(tier.FileOf(t), "") != nil || w.tier.Has(t.FileID, e) {
+		return nil
+	}
+	f := &openFile{w: w, t: t, readers: w.ahead.Open(t.FileID, t.Geometry())}
+	defer f.Close()
+	return f.Read(ctx, blockio.ReadRequest{Extent: e, Priority: blockio.PriorityRead}, discard{})
+}
+
+// discard is the blockio.Responder of such a read.
+type discard struct{}
+
+func (discard) Write([]byte) error                               { return nil }
+func (discard) SendFile(blockio.FileSection, int64, int64) error { return nil }
+func (discard) PageCRC(int64, uint32)                            {}
+
 // mayFetchAhead reports whether a hint is followed. At the lowest priority it needs free space.
 func (w *Worker) mayFetchAhead(t *block.Ticket, p blockio.Priority) bool {
-	if t.Unsettled || p != blockio.PriorityRead && !w.mounts.ReadsAhead(t.MountID) || w.tier.Admits(tier.FileOf(t), "") != nil {
+	if t.Unsettled || !w.mounts.ReadsAhead(t.MountID) || w.tier.Admits(tier.FileOf(t), "") != nil {
 		return false
 	}
 	return p != blockio.PriorityRepair || w.spareSpace() > 0

@@ -94,8 +94,8 @@ func TestHintOfARange(t *testing.T) {
 	tk := r.put("f", 3*mib)
 	r.hint(blockio.PrefetchOptions{Offset: 5 * mib, Length: mib, Priority: blockio.PriorityRead}, tk)
 	r.hint(blockio.PrefetchOptions{Offset: 2 * mib, Length: 2 * mib, Priority: blockio.PriorityRead}, tk)
-	r.fetched(1, mib)
 	if !r.tier.Has(tk.FileID, block.Extent{Offset: 2 * mib, Length: mib}) {
-		t.Error("other bytes were fetched")
+		t.Error("the answer has come before the bytes")
 	}
+	r.fetched(1, mib)
 }

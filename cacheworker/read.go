@@ -134,7 +134,9 @@ func (f *openFile) Read(ctx context.Context, req blockio.ReadRequest, to blockio
 		if err != nil {
 			return err
 		}
-		f.served(req, piece)
+		if to != (discard{}) {
+			f.served(req, piece)
+		}
 	}
 	return nil
 }

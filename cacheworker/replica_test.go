@@ -181,7 +181,9 @@ func TestReplicaNeedsEvidence(t *testing.T) {
 	p := newPair(t)
 	p.place(p.other)
 	tk := p.put("f", mib)
-	_, err := p.descriptorWith(tk, blockio.DescriptorOptions{Optional: true, WasRead: true})
+	report := blockio.PrefetchOptions{Priority: blockio.PriorityLoad, WasRead: true}
+	p.hint(report, tk)
+	_, err := p.descriptorWith(tk, blockio.DescriptorOptions{Optional: true})
 	read := func() error {
 		return p.readWith(p.rig, tk, make([]byte, tk.Length), blockio.ReadOptions{Replica: true, Optional: true})
 	}
@@ -189,8 +191,9 @@ func TestReplicaNeedsEvidence(t *testing.T) {
 		t.Fatalf("a descriptor: %v; a read: %v", err, first)
 	}
 	p.other.fetched(0, 0)
-	must.Eventually(t, "a further report is evidence", func() bool {
-		_, err := p.descriptorWith(tk, blockio.DescriptorOptions{Optional: true, WasRead: true})
+	must.Eventually(t, "further reports are evidence", func() bool {
+		p.hint(report, tk)
+		_, err := p.descriptorWith(tk, blockio.DescriptorOptions{Optional: true})
 		return errors.Is(err, errs.NotCached)
 	})
 	must.OK(t, read())

@@ -118,9 +118,10 @@ func (f *File) Close() error {
 	return nil
 }
 
-// Prefetch has the workers that own the file cache it, without sending it here. It returns when most of it
-// has arrived. They may cache less, as for any hint; a load job does not.
+// Prefetch has the workers that own the file cache it, without sending it here. It returns when they have
+// fetched it. What does not fit is no error, as it would be for a load job.
 func (f *File) Prefetch(ctx context.Context) error {
+	defer f.local.AfterPrefetch()
 	return errs.Wrap(f.remote.Fetch(ctx), "prefetch", f.entry.Path)
 }
 

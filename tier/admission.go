@@ -31,6 +31,9 @@ func (d *dir) touch(u *unit) {
 // NoteRead says that a program of this host has read f, an optional replica, from other hosts. Until
 // the next such read, that decides whether it is admitted, and what may be evicted for it.
 func (s *Store) NoteRead(f File) {
+	if s.Has(f.ID, f.Geometry().Whole()) { // its reader has not asked
+		return
+	}
 	now, room := s.now(), int64(0)
 	for _, d := range s.current() {
 		room += d.replicaLimit()
@@ -43,7 +46,7 @@ func (s *Store) NoteRead(f File) {
 // NoteShared says that several hosts are reading f at once, which is evidence for a copy. It reports
 // whether that is news.
 func (s *Store) NoteShared(f File) (isNew bool) {
-	if isNew = s.candidateReads.share(f.ID); isNew {
+	if isNew = s.candidateReads.share(f.ID, s.now()); isNew {
 		s.want(f, contest{id: f.ID, now: s.now()})
 	}
 	return isNew

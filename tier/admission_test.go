@@ -3,6 +3,7 @@ package tier
 import (
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"testing"
 	"time"
 
@@ -88,13 +89,28 @@ func TestAShuffleAmongHostsIsNoEvidence(t *testing.T) {
 	}
 }
 
+func TestScanningShardsBeforeReadingThemIsNoEvidence(t *testing.T) {
+	for _, window := range []int{1, 4, 8} {
+		h, files, rnd := newReadingHost(t), optionalFiles("shards", hostCopies, 4096), newRand(1)
+		written := 0
+		for range 10 {
+			for some := range slices.Chunk(pick(files, rnd.Perm(len(files))[:len(files)/4]), window) {
+				written += h.read(some...) + h.read(some...)
+			}
+		}
+		if t.Logf("%d shards at a time: %d copies in 320 reads", window, written); written > 320*2/100 {
+			t.Error("that is more than 2 %")
+		}
+	}
+}
+
 func TestWhatAHostReadsAgainIsCopied(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
 		files  int
 		copies []int // after each epoch
 	}{
-		"one file":           {1, []int{0, 0, 1}},
+		"one file":           {1, []int{0, 0, 0, 1}},
 		"a few":              {3, []int{0, 0, 2, 3}},
 		"all that fit":       {hostCopies, []int{0, hostCopies - longRun, hostCopies - 1, hostCopies}},
 		"one more than that": {hostCopies + 1, make([]int, 40)},
@@ -111,8 +127,8 @@ func TestWhatAHostReadsAgainIsCopied(t *testing.T) {
 func TestReadsInQuickSuccessionAreOne(t *testing.T) {
 	var h history
 	f := optionalFiles("set", 1, 4096)[0]
-	for i, now := range []seconds{5, 5, 6, 6, 7} {
-		if _, evidence := h.add(f, now, mib); evidence != (now == 7) {
+	for i, now := range []seconds{5, 5, 6, 7, 8, 8, 9} {
+		if _, evidence := h.add(f, now, mib); evidence != (now == 9) {
 			t.Errorf("read %d: evidence is %v", i, evidence)
 		}
 	}
@@ -120,7 +136,7 @@ func TestReadsInQuickSuccessionAreOne(t *testing.T) {
 
 func TestAFileThatCannotBeCopiedEndsNoPass(t *testing.T) {
 	h, files, huge := newReadingHost(t), optionalFiles("set", hostCopies, 4096), optionalFiles("huge", 1, mib)[0]
-	for range 4 {
+	for range 5 {
 		for _, f := range files {
 			h.read(f, huge)
 		}

@@ -17,6 +17,10 @@ const (
 	// A read of a file of the previous pass adds one to the run, up to twice longRun, and any other takes
 	// runPenalty off. Two hosts that share out each epoch reach longRun in less than 1 % of their reads.
 	longRun, runPenalty = 8, 4
+	// A pass of fewer than longPass files must be repeated twice: a loader may scan its next shards, and then read them.
+	longPass = 64
+	// sharedFor is after what pause the hosts that read a file are another crowd.
+	sharedFor seconds = 60
 	// A file is popular if it was read popularLead more times than twice the mean, which follows the last meanReads.
 	popularLead, meanReads = 5, 64
 )
@@ -47,10 +51,11 @@ type fileReads struct {
 	tag            uint32
 	last, previous seconds
 	evictsBefore   seconds
-	pass           uint16 // of the last read
+	shared         seconds // when several hosts last read it
+	pass           uint16  // of the last read
 	count          uint8
 	wanted         bool // there is evidence for a copy
-	shared         bool // see share
+	again          bool // the last read was of a file of the previous pass
 }
 
 // slot returns the entry of a file, which is empty if another file had it. mu is held.
@@ -86,19 +91,19 @@ func (h *history) add(f File, now seconds, room int64) (since seconds, evidence 
 	} else {
 		h.run = max(h.run-runPenalty, 0)
 	}
-	h.rereads = again && h.run >= min(longRun, h.previous.files) && h.previous.bytes <= room
+	h.rereads = again && (r.again || h.previous.files >= longPass) && h.run >= min(longRun, h.previous.files) && h.previous.bytes <= room
 	count := min(r.count, math.MaxUint8-1) + 1
 	h.mean += (float64(count) - h.mean) / meanReads
-	since, *r = r.previous, fileReads{tag: r.tag, last: now, previous: r.last, pass: h.current.number, count: count}
+	since, *r = r.previous, fileReads{tag: r.tag, last: now, previous: r.last, pass: h.current.number, count: count, again: again}
 	return since, h.rereads || float64(count) >= 2*h.mean+popularLead
 }
 
-// share marks a file as one that several hosts read, until its next read. It reports whether that is news.
-func (h *history) share(id block.FileID) (isNew bool) {
+// share marks a file as one that several hosts read. It reports whether that is news.
+func (h *history) share(id block.FileID, now seconds) (isNew bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	r := h.slot(id)
-	isNew, r.shared, r.wanted = !r.shared, true, true
+	isNew, r.shared, r.wanted = r.shared == 0 || now-r.shared > sharedFor, now, true
 	return isNew
 }
 

@@ -76,28 +76,29 @@ func clusterCold(s Sizes) []work.Row {
 }
 
 func clusterCached(s Sizes) []work.Row {
-	const first, fourth = "first", "fourth"
+	const first, fifth = "first", "fifth"
 	big, small, baseline := s.big(size.GiB), s.small(), released(noPassthrough)
 	all := append(layouts(), baseline, released(oneHost), system.Disk())
-	// The second and third reads make the copies.
-	fourTimes := func(d rig.Dataset, read work.Workload) work.Workload {
-		return work.Steps(work.Warm(d), work.Phase(first, read), work.DropCaches, work.Untimed(read), work.DropCaches, work.Untimed(read), work.Phase(fourth, read))
+	// The reads in between make the copies.
+	fiveTimes := func(d rig.Dataset, read work.Workload) work.Workload {
+		untimed := slices.Repeat([]work.Workload{work.DropCaches, work.Untimed(read)}, 3)
+		return work.Steps(work.Warm(d), work.Phase(first, read), work.Steps(untimed...), work.Phase(fifth, read))
 	}
 	// The few blocks of one file are spread too unevenly to fit into small caches.
 	forLarge := slices.Clone(all)
 	forLarge[slices.Index(Names(all), smallCaches)] = fourOwners()
-	remote := score.CPU().In(fourth).Beside(baseline.Name)
+	remote := score.CPU().In(fifth).Beside(baseline.Name)
 	byGateway := distant(small)
 	byGateway.Gateway, byGateway.NoMount = true, true
 	return []work.Row{
 		{
-			Name: "cached-files", Needs: distant(small), DropCaches: true, Systems: all, Work: fourTimes(small, work.Epoch(small)),
-			Targets: targets{remote.On(noWorker).AtMost(1.5), remote.On(smallCaches).AtMost(1.4), score.BytesWritten(small.Bytes()).In(fourth).On(smallCaches).AtMost(0.02)},
+			Name: "cached-files", Needs: distant(small), DropCaches: true, Systems: all, Work: fiveTimes(small, work.Epoch(small)),
+			Targets: targets{remote.On(noWorker).AtMost(1.5), remote.On(smallCaches).AtMost(1.4), score.BytesWritten(small.Bytes()).In(fifth).On(smallCaches).AtMost(0.02)},
 		},
-		{Name: "cached-large", Needs: distant(big), DropCaches: true, Systems: forLarge, Work: fourTimes(big, work.InOrder(big)), Targets: targets{remote.On(noWorker).AtMost(1.4)}},
+		{Name: "cached-large", Needs: distant(big), DropCaches: true, Systems: forLarge, Work: fiveTimes(big, work.InOrder(big)), Targets: targets{remote.On(noWorker).AtMost(1.4)}},
 		{
-			Name: "read-many", Needs: byGateway, DropCaches: true, Systems: systems{layout(oneHost), layout(noWorker)}, Work: fourTimes(small, work.ReadMany(small)),
-			Targets: targets{score.CPU().In(fourth).On(noWorker).BesideKey(score.Key{Row: "cached-files"}).AtMost(0.5)},
+			Name: "read-many", Needs: byGateway, DropCaches: true, Systems: systems{layout(oneHost), layout(noWorker)}, Work: fiveTimes(small, work.ReadMany(small)),
+			Targets: targets{score.CPU().In(fifth).On(noWorker).BesideKey(score.Key{Row: "cached-files"}).AtMost(0.5)},
 		},
 	}
 }

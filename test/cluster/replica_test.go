@@ -46,23 +46,16 @@ func onHost(p *Process) func(*client.Config) {
 	}
 }
 
-// readerOn returns a function that reads all files on the hosts of some workers, by clients that last.
-func (c *Cluster) readerOn(t *testing.T, files map[string]int64, hosts ...*Process) func() {
+// readOn reads all files on the hosts of some workers, each time by a new client, as commands do.
+func (c *Cluster) readOn(t *testing.T, files map[string]int64, hosts ...*Process) {
 	t.Helper()
-	var clients []*client.Client
 	for _, p := range hosts {
 		cl, err := c.Client(t.Context(), onHost(p))
 		must.OK(t, err)
-		t.Cleanup(func() { cl.Close() })
-		clients = append(clients, cl)
-	}
-	return func() {
-		t.Helper()
-		for _, cl := range clients {
-			for name, size := range files {
-				must.OK(t, readWhole(t.Context(), cl, name, size))
-			}
+		for name, size := range files {
+			must.OK(t, readWhole(t.Context(), cl, name, size))
 		}
+		must.OK(t, cl.Close())
 	}
 }
 
@@ -75,11 +68,10 @@ func TestReplicas(t *testing.T) {
 	c := start(t, 1, 3, func(cfg *Config) { ofOwnHosts(cfg); noHedges(cfg) })
 	files := c.source(t, count, size, "ttl=100ms")
 	c.settled(t, files)
-	readOn := func(p *Process) { c.readerOn(t, files, p)() }
 	const given = "millrace_worker_descriptors_total"
 	const sent, served = "millrace_worker_peer_sent_bytes_total", "millrace_worker_bytes_served_total"
 	first, probed := c.Workers()[0], c.sum(t, ufsBytes)
-	readAll := c.readerOn(t, files, c.Workers()...)
+	readAll := func() { c.readOn(t, files, c.Workers()...) }
 	readAll()
 	if n, through := c.sum(t, cachedBytes), c.sum(t, sent); n != count*size || through != 0 {
 		t.Errorf("after the first reads %v bytes are cached, want %d; workers sent each other %v", n, count*size, through)
@@ -92,7 +84,7 @@ func TestReplicas(t *testing.T) {
 	eventually(t, "each copy is sent once", func() bool { return c.sum(t, sent) == through })
 	before, err := first.Metric(t.Context(), served)
 	must.OK(t, err)
-	readOn(first)
+	c.readOn(t, files, first)
 	after, err := first.Metric(t.Context(), served)
 	must.OK(t, err)
 	if after-before != count*size || c.sum(t, sent) != through {
@@ -126,7 +118,7 @@ func TestReplicas(t *testing.T) {
 	}
 	own, err := first.Metric(t.Context(), ufsBytes)
 	must.OK(t, err)
-	readOn(first)
+	c.readOn(t, files, first)
 	if n, err := first.Metric(t.Context(), ufsBytes); err != nil || n != own {
 		t.Errorf("with its owners dead, the under-store was asked for %v bytes: %v", n-own, err)
 	}
@@ -202,7 +194,7 @@ func TestReplicasFollowTheirObjects(t *testing.T) {
 	c := start(t, 1, 2, func(cfg *Config) { ofOwnHosts(cfg); noHedges(cfg) })
 	files := c.source(t, count, size, "ttl=100ms")
 	c.settled(t, files)
-	readAll := c.readerOn(t, files, c.Workers()...)
+	readAll := func() { c.readOn(t, files, c.Workers()...) }
 	c.readUntilCached(t, 2*count*size, readAll)
 	if n := c.sum(t, replicaBytes); n < count*size {
 		t.Fatalf("%v bytes of replicas, want those of %d files on one of two workers each", n, count)
@@ -228,9 +220,7 @@ func TestSpread(t *testing.T) {
 	c := start(t, 1, 3, func(cfg *Config) { ofOwnHosts(cfg); noHedges(cfg) })
 	files := c.source(t, count, size, "placement=spread", "ttl=100ms")
 	c.settled(t, files)
-	for range 3 {
-		c.readerOn(t, files, c.Workers()...)()
-	}
+	c.readOn(t, files, c.Workers()...)
 	if n, asked := c.sum(t, cachedBytes), c.sum(t, "millrace_worker_replicas_declined_total"); n != count*size || asked != 0 {
 		t.Errorf("%v bytes are cached, want each of %d once; %v reads count as evidence for copies", n, count*size, asked)
 	}
@@ -339,8 +329,8 @@ func TestPrefetchSendsNothingHere(t *testing.T) {
 	must.OK(t, err)
 	defer f.Close()
 	must.OK(t, f.Prefetch(t.Context()))
-	eventually(t, "all is cached once", func() bool { return c.sum(t, cachedBytes) == size })
-	if n := c.sum(t, "millrace_worker_bytes_served_total"); n > 10 {
-		t.Errorf("%v bytes were sent", n)
+	sent := c.sum(t, "millrace_worker_bytes_served_total") + c.sum(t, "millrace_worker_peer_sent_bytes_total")
+	if n := c.sum(t, cachedBytes); n != size || sent != 0 {
+		t.Errorf("%v bytes are cached, want %d; %v were sent", n, size, sent)
 	}
 }

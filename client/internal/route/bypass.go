@@ -7,22 +7,21 @@ import (
 	lru "github.com/hashicorp/golang-lru/v2"
 
 	"millrace/block"
-	"millrace/blockio"
 	"millrace/internal/errs"
 )
 
 const (
-	// The keeper is bypassed while it declines bypassAfter small files for each that it has or wants.
-	bypassAfter = 16
-	// maxExempt bounds the files for which it is asked even then.
-	maxExempt = 4096
+	// The keeper is bypassed once it has declined bypassAfter small files, less hitWorth for each that it has or wants.
+	bypassAfter, hitWorth = 64, 16
+	// Even then it is asked about every probeEvery-th file, and about the last maxExempt that it had or wanted.
+	probeEvery, maxExempt = 16, 4096
 )
 
 // bypass saves readers of small files the question whether this host keeps a copy. In a shuffled epoch the
-// answer is nearly always no, and costs a round trip. The answers to reports tell when that changes. It
-// is safe for concurrent use.
+// answer is nearly always no, and costs a round trip. It is safe for concurrent use.
 type bypass struct {
-	declines atomic.Int64 // lately, less bypassAfter for each other answer; a race may lose one
+	declines atomic.Int64 // see bypassAfter; a race may lose one
+	files    atomic.Int64 // that could be skipped
 	exempt   *lru.Cache[block.FileID, struct{}]
 }
 
@@ -31,34 +30,31 @@ func newBypass() *bypass {
 	return &bypass{exempt: exempt}
 }
 
-// note enters an answer of a keeper.
-func (b *bypass) note(t *block.Ticket, declined bool) {
+// note enters a keeper's answer to a read, or to a request for a descriptor.
+func (b *bypass) note(t *block.Ticket, err error) {
 	switch {
 	case t.Length > smallFile:
-	case declined:
-		b.declines.Store(min(b.declines.Load()+1, 2*bypassAfter))
+	case errors.Is(err, errs.NoSpace):
+		b.declines.Store(min(b.declines.Load()+1, bypassAfter))
 		b.exempt.Remove(t.FileID)
-	default:
-		b.declines.Store(max(b.declines.Load()-bypassAfter, 0))
+	case err == nil || errors.Is(err, errs.NotCached):
+		b.declines.Store(max(b.declines.Load()-hitWorth, 0))
 		b.exempt.Add(t.FileID, struct{}{})
 	}
 }
 
-// notePassed is note for a request for a descriptor.
-func (b *bypass) notePassed(t *block.Ticket, p blockio.Passed) {
-	b.note(t, errors.Is(p.Err, errs.NoSpace))
-}
+func (b *bypass) isOn() bool { return b.declines.Load() == bypassAfter }
 
-// skips reports whether a keeper that does not own the file is not worth asking.
+// skips reports whether a keeper that does not own the file is not to be asked this time.
 func (b *bypass) skips(t *block.Ticket) bool {
-	return t.Length <= smallFile && b.declines.Load() >= bypassAfter && !b.exempt.Contains(t.FileID)
+	return t.Length <= smallFile && b.isOn() && !b.exempt.Contains(t.FileID) && b.files.Add(1)%probeEvery != 0
 }
 
 // bypassesKeeper reports whether the reads go to the owner at once.
 func (f *Reader) bypassesKeeper() bool {
-	if !f.router.bypass.skips(f.Ticket()) {
+	if f.size > smallFile || !f.router.bypass.isOn() {
 		return false
 	}
 	w, _ := f.firstWorker(true)
-	return w.replica
+	return w.replica && f.router.bypass.skips(f.Ticket())
 }

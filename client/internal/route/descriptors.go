@@ -82,7 +82,7 @@ func (f *Reader) Descriptor(ctx context.Context, until time.Time, o blockio.Desc
 		p := blockio.Passed{Err: errs.NoSpace}
 		if !o.Optional || !f.router.bypass.skips(t) {
 			if p = f.router.workers.descriptor(ctx, w, t, o); o.Optional {
-				f.router.bypass.notePassed(t, p)
+				f.router.bypass.note(t, p.Err)
 			}
 		}
 		if o.Optional && errors.Is(p.Err, errs.NoSpace) {
@@ -143,10 +143,6 @@ func (f *Reader) PartialDescriptor(ctx context.Context, id block.WorkerID) (file
 // Descriptors asks a worker for the descriptors of many files at once, and has none of them
 // fetched. It reports false if the worker cannot be asked that.
 func (r *Router) Descriptors(ctx context.Context, id block.WorkerID, tickets []*block.Ticket, p blockio.Priority) ([]blockio.Passed, bool) {
-	return r.descriptors(ctx, id, tickets, blockio.DescriptorOptions{Priority: p})
-}
-
-func (r *Router) descriptors(ctx context.Context, id block.WorkerID, tickets []*block.Ticket, o blockio.DescriptorOptions) ([]blockio.Passed, bool) {
 	x, err := r.Worker(ctx, id)
 	if err != nil {
 		return nil, false
@@ -159,7 +155,7 @@ func (r *Router) descriptors(ctx context.Context, id block.WorkerID, tickets []*
 	if !c.hasFD {
 		return nil, false
 	}
-	return c.OpenDescriptors(ctx, tickets, o), true
+	return c.OpenDescriptors(ctx, tickets, blockio.DescriptorOptions{Priority: p}), true
 }
 
 // Touch tells a worker which files were read through descriptors.

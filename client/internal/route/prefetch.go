@@ -29,7 +29,7 @@ func (r *Router) Prefetch(ctx context.Context, files []*Reader, o blockio.Prefet
 	for w, tickets := range byOwner {
 		sending.Go(func() {
 			for some := range slices.Chunk(tickets, blockio.MaxDescriptors) {
-				if err := r.workers.prefetch(ctx, &w, some, o); err != nil {
+				if err := r.workers.prefetch(ctx, prefetchTimeout, &w, some, o); err != nil {
 					r.deps.Log.DebugContext(ctx, "prefetch", "worker", w.id, "error", err)
 					return
 				}
@@ -40,12 +40,12 @@ func (r *Router) Prefetch(ctx context.Context, files []*Reader, o blockio.Prefet
 
 // prefetch sends one request. Its outcome does not count for the circuit breaker, since a healthy
 // worker may hold it back.
-func (w *workers) prefetch(ctx context.Context, m *member, tickets []*block.Ticket, o blockio.PrefetchOptions) error {
+func (w *workers) prefetch(ctx context.Context, timeout time.Duration, m *member, tickets []*block.Ticket, o blockio.PrefetchOptions) error {
 	x, err := w.get(m)
 	if err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(ctx, prefetchTimeout)
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	c, err := x.nextSlot().get(ctx, w, m)
 	if err != nil {
@@ -57,29 +57,29 @@ func (w *workers) prefetch(ctx context.Context, m *member, tickets []*block.Tick
 // fetchStep is how many bytes of a file Fetch asks for at a time.
 const fetchStep = 32 << 20
 
-// Fetch has the owners cache the whole file, and gets one byte of each step, which tells when that has come.
+// Fetch has the owners cache the whole file, and waits for that. Where one fails, the next is asked.
 func (f *Reader) Fetch(ctx context.Context) error {
-	geo := f.Ticket().Geometry()
+	r, geo := f.router, f.Ticket().Geometry()
 	for off := int64(0); off < f.size; {
 		t, err := f.validTicket(ctx)
-		if err != nil {
+		if err != nil || t.Unsettled {
 			return err
 		}
-		m, _, err := f.router.members.wait(ctx)
+		m, _, err := r.members.wait(ctx)
 		if err != nil {
 			return err
 		}
 		index := geo.BlockOf(off)
-		e := block.Extent{Offset: off, Length: fetchStep}.Intersect(geo.Block(index))
-		last := Piece{Block: uint32(index), Offset: e.End() - 1, Buf: make([]byte, 1)}
-		for _, w := range m.owners(f.key(&last), f.size, 1, f.router.workers.tripped, false) {
-			// Where the hint fails, the read finds out why.
-			_ = f.router.workers.prefetch(ctx, &w, []*block.Ticket{t}, blockio.PrefetchOptions{Offset: off, Length: e.Length, Priority: blockio.PriorityRead})
+		o := blockio.PrefetchOptions{Offset: off, Length: min(fetchStep, geo.Block(index).End()-off), Priority: blockio.PriorityRead}
+		for _, w := range m.owners(block.Key{File: f.id, Index: uint32(index)}, f.size, r.cfg.Owners, r.workers.tripped, false) {
+			if err = r.workers.prefetch(ctx, r.cfg.ReadTimeout, &w, []*block.Ticket{t}, o); err == nil || !Retryable(err) {
+				break
+			}
 		}
-		if err := f.ReadPiece(ctx, time.Now().Add(f.router.cfg.ReadTimeout), &last); err != nil {
+		if err != nil {
 			return err
 		}
-		off = e.End()
+		off += o.Length
 	}
 	return nil
 }

@@ -259,11 +259,11 @@ func (f *Reader) try(ctx context.Context, until time.Time, w *member, t *block.T
 	}
 	o := f.readOptions(m, w, first)
 	err = f.router.workers.readAt(attempt, x, t, r, o)
-	switch declined := errors.Is(err, errDeclined); {
-	case declined && o.MayCopy:
+	switch {
+	case o.MayCopy && errors.Is(err, errDeclined):
 		f.noteShared()
 	case w.optional && o.Shared == f.shared.Load(): // or the answer is outdated
-		f.noteKeeper(declined)
+		f.noteKeeper(err)
 	case err == nil && !w.here:
 		f.noteRemoteRead(m, len(r.Buf))
 	}

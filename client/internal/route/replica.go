@@ -55,11 +55,12 @@ func (f *Reader) noteShared() {
 }
 
 // noteKeeper enters an answer of the keeper.
-func (f *Reader) noteKeeper(declined bool) {
-	if declined {
+func (f *Reader) noteKeeper(err error) {
+	if errors.Is(err, errDeclined) {
 		f.avoidKeeper()
+		err = errs.NoSpace
 	}
-	f.router.bypass.note(f.Ticket(), declined)
+	f.router.bypass.note(f.Ticket(), err)
 }
 
 func (f *Reader) avoidKeeper() {

@@ -20,8 +20,8 @@ const (
 
 // reports tells the keepers which files this host has read from other hosts, which is their evidence for a
 // copy. A file counts as read when half of its bytes have come, and again after each further length. So it
-// does not matter whether a program opens it for each range or once for all epochs, and a look at its header
-// counts for nothing. It is safe for concurrent use.
+// does not matter whether a program opens it for each range or once for all epochs, and a look at the header
+// of a large file counts for next to nothing. It is safe for concurrent use.
 type reports struct {
 	queue chan report
 
@@ -30,7 +30,7 @@ type reports struct {
 }
 
 type report struct {
-	keeper block.WorkerID
+	keeper member
 	ticket *block.Ticket
 }
 
@@ -61,53 +61,38 @@ func (f *Reader) noteRemoteRead(m *membership, n int) {
 	}
 	if w, _ := f.firstWorker(true); w.optional {
 		select {
-		case f.router.reports.queue <- report{w.id, f.Ticket()}:
+		case f.router.reports.queue <- report{w, f.Ticket()}:
 		default:
 		}
 	}
 }
 
-// nextBatch waits for reports, and returns their tickets by keeper; nil if ctx ends.
-func (r *reports) nextBatch(ctx context.Context) map[block.WorkerID][]*block.Ticket {
-	batch := make(map[block.WorkerID][]*block.Ticket)
-	add := func(v report) { batch[v.keeper] = append(batch[v.keeper], v.ticket) }
-	select {
-	case v := <-r.queue:
-		add(v)
-	case <-ctx.Done():
-		return nil
-	}
-	select {
-	case <-time.After(reportDelay):
-	case <-ctx.Done():
-		return nil
-	}
-	for range len(r.queue) {
-		add(<-r.queue)
-	}
-	return batch
-}
-
-// sendReports runs until ctx ends.
+// sendReports runs until ctx ends, and then sends what is left: a command may end right after its read.
 func (r *Router) sendReports(ctx context.Context) {
-	for ctx.Err() == nil {
-		for id, tickets := range r.reports.nextBatch(ctx) {
-			r.report(ctx, id, tickets)
+	for last := false; !last; {
+		var batch []report
+		select {
+		case first := <-r.reports.queue:
+			batch = append(batch, first)
+			select {
+			case <-time.After(reportDelay):
+			case <-ctx.Done():
+			}
+		case <-ctx.Done():
 		}
-	}
-}
-
-// report sends one batch. If a keeper takes none, readers must ask it.
-func (r *Router) report(ctx context.Context, id block.WorkerID, tickets []*block.Ticket) {
-	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
-	defer cancel()
-	passed, ok := r.descriptors(ctx, id, tickets, blockio.DescriptorOptions{Priority: blockio.PriorityLoad, Optional: true, WasRead: true})
-	if !ok {
-		r.bypass.declines.Store(0)
-	}
-	for i, p := range passed {
-		if r.bypass.notePassed(tickets[i], p); p.File != nil {
-			_ = p.File.Close() // was only opened
+		last = ctx.Err() != nil
+		for range len(r.reports.queue) {
+			batch = append(batch, <-r.reports.queue)
+		}
+		byKeeper := make(map[member][]*block.Ticket)
+		for _, v := range batch {
+			byKeeper[v.keeper] = append(byKeeper[v.keeper], v.ticket)
+		}
+		for w, tickets := range byKeeper {
+			o := blockio.PrefetchOptions{Priority: blockio.PriorityLoad, WasRead: true}
+			if err := r.workers.prefetch(context.WithoutCancel(ctx), reportTimeout, &w, tickets, o); err != nil {
+				r.deps.Log.DebugContext(ctx, "report reads", "worker", w.id, "error", err)
+			}
 		}
 	}
 }

@@ -1,6 +1,7 @@
 package route
 
 import (
+	"context"
 	"fmt"
 	"slices"
 	"sync/atomic"
@@ -37,7 +38,7 @@ func TestKeeperIsBypassedUntilItWantsAFile(t *testing.T) {
 	c := newCluster(t, 3)
 	tk := c.master.addFile("/x", "1", 1000, 1<<20, time.Time{})
 	r, local := besideWorker(t, c, tk)
-	knownTo(t, r, local)
+	neverSlow(t, r, c.workers...)
 	var wants atomic.Bool
 	local.FailWith(func(*block.Ticket, block.Extent) error {
 		if wants.Load() {
@@ -49,15 +50,44 @@ func TestKeeperIsBypassedUntilItWantsAFile(t *testing.T) {
 	for range 3 * bypassAfter {
 		read()
 	}
-	if !must.Poll(func() bool { return local.Reported.Load() == 3*bypassAfter }) || local.Reads.Load() > bypassAfter {
+	if !must.Poll(func() bool { return local.Reported.Load() == 3*bypassAfter }) || local.Reads.Load() != bypassAfter+2*bypassAfter/probeEvery {
 		t.Fatalf("the worker knows of %d reads, and %d waited for it", local.Reported.Load(), local.Reads.Load())
 	}
 	wants.Store(true)
-	read()
-	must.Eventually(t, "the end of the bypass", func() bool { return !r.bypass.skips(tk) })
+	for range probeEvery {
+		read()
+	}
 	asked := local.Reads.Load()
 	if read(); local.Reads.Load() != asked+1 {
 		t.Error("an admitted file is not read on this host")
+	}
+}
+
+func TestReadsAreReportedAtTheEnd(t *testing.T) {
+	c := newCluster(t, 3)
+	tk := c.master.addFile("/x", "1", 1000, 1<<20, time.Time{})
+	r, local := besideWorker(t, c, tk)
+	knownTo(t, r, local)
+	keeper, _ := open(t, r, "/x").firstWorker(true)
+	ended := &Router{deps: r.deps, workers: r.workers, reports: newReports()}
+	ended.reports.queue <- report{keeper, tk}
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+	if ended.sendReports(ctx); local.Reported.Load() != 1 {
+		t.Error("it was not")
+	}
+}
+
+func TestFetchGoesOnAtTheNextOwner(t *testing.T) {
+	c := newCluster(t, 3)
+	tk := c.master.addFile("/x", "1", fetchStep+5, 2*fetchStep, time.Time{})
+	first, second := c.workers[c.owner(tk, 0, 0)], c.workers[c.owner(tk, 0, 1)]
+	first.FailWith(func(_ *block.Ticket, e block.Extent) error {
+		return map[bool]error{true: errs.Unavailable}[e.Offset > 0]
+	})
+	must.OK(t, open(t, c.dial(t, func(*Config) {}), "/x").Fetch(t.Context()))
+	if first.Hinted.Load() != fetchStep || second.Hinted.Load() != 5 {
+		t.Errorf("the owners have fetched %d and %d bytes", first.Hinted.Load(), second.Hinted.Load())
 	}
 }
 
@@ -72,7 +102,7 @@ func TestBypassHidesFewCopies(t *testing.T) {
 		var skipped []bool
 		for i := range 1500 {
 			skipped = append(skipped, b.skips(ticket(i)))
-			b.note(ticket(i), i%every != 0)
+			b.note(ticket(i), map[bool]error{true: errs.NoSpace}[i%every != 0])
 		}
 		if slices.Contains(skipped, true) != want || b.skips(ticket(0)) {
 			t.Errorf("with a copy of every %dth file, some are bypassed: %v; a known copy is: %v", every, !want, b.skips(ticket(0)))

@@ -122,6 +122,9 @@ func (f *File) AfterRemoteRead(n int) {
 	}
 }
 
+// AfterPrefetch is called when the workers have fetched the file, which may have a descriptor now.
+func (f *File) AfterPrefetch() { f.cache.refusals.Remove(f.remote.ID()) }
+
 func (f *File) requestWhole() {
 	if f.cache.refused(f.remote.ID()) != nil || f.asking.Swap(true) {
 		return

@@ -30,6 +30,7 @@ type Worker struct {
 	Opens, Reads, Closes atomic.Int64
 	Replicas             atomic.Int64 // reads that asked for a replica
 	Reported             atomic.Int64 // reads from other hosts
+	Hinted               atomic.Int64 // bytes
 
 	Handler blockio.Handler // serves instead of the Worker, if it is set
 
@@ -37,6 +38,19 @@ type Worker struct {
 
 	mu   sync.Mutex
 	fail func(t *block.Ticket, e block.Extent) error
+}
+
+// Prefetch fails as a read would, or counts a report.
+func (w *Worker) Prefetch(_ context.Context, t *block.Ticket, o blockio.PrefetchOptions) error {
+	if o.WasRead {
+		w.Reported.Add(1)
+		return nil
+	}
+	err := (&file{w: w, t: t}).failure(block.Extent{Offset: o.Offset, Length: o.Length})
+	if err == nil {
+		w.Hinted.Add(o.Length)
+	}
+	return err
 }
 
 // DeclineIf makes it answer reads with errs.NoSpace where f says so.
@@ -134,9 +148,6 @@ func (f *file) Read(_ context.Context, req blockio.ReadRequest, r blockio.Respon
 
 // Descriptor hands out nothing. It declines an optional replica if its read would fail.
 func (f *file) Descriptor(_ context.Context, o blockio.DescriptorOptions) (fd *os.File, base, length int64, err error) {
-	if o.WasRead {
-		f.w.Reported.Add(1)
-	}
 	if o.Optional {
 		err = f.failure(f.t.Geometry().Whole())
 	}
