@@ -350,18 +350,15 @@ func TestFrozenNameNode(t *testing.T) {
 	if _, err := readAll(t.Context(), s, o, block.Extent{Length: 10}); !errors.Is(err, errs.Unavailable) {
 		t.Errorf("Read: %v", err)
 	}
-	for name, end := range map[string]func(context.Context) (context.Context, context.CancelFunc){
-		"canceled": context.WithCancel,
-		"late": func(ctx context.Context) (context.Context, context.CancelFunc) {
-			return context.WithTimeout(ctx, 50*time.Millisecond)
-		},
-	} {
-		ctx, cancel := end(t.Context())
-		time.AfterFunc(100*time.Millisecond, cancel)
-		_, err := patient.Stat(ctx, "f")
-		if want := map[string]errs.Kind{"canceled": errs.Canceled, "late": errs.Timeout}[name]; !errors.Is(err, want) {
-			t.Errorf("%s: %v", name, err)
-		}
+	canceled, cancel := context.WithCancel(t.Context())
+	time.AfterFunc(100*time.Millisecond, cancel)
+	if _, err := patient.Stat(canceled, "f"); !errors.Is(err, errs.Canceled) {
+		t.Errorf("canceled: %v", err)
+	}
+	late, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
+	defer cancel()
+	if _, err := patient.Stat(late, "f"); !errors.Is(err, errs.Timeout) {
+		t.Errorf("late: %v", err)
 	}
 	thaw()
 	s.nameNode.budget = time.Minute
