@@ -452,21 +452,29 @@ func TestFollowersKnowAddresses(t *testing.T) {
 	t.Parallel()
 	g := newGroup(t, 3, 3)
 	g.startAll(3)
-	n, l := g.leader()
-	for i, c := range g.up {
+	for _, c := range g.up {
 		must.Eventually(t, "it knows all", func() bool { return len(c.m.store.State().Masters) == 3 })
-		reply, err := api.NewGroupServiceClient(c.conn).Leader(t.Context(), &api.LeaderRequest{})
-		if err != nil || reply.GetAddress() != l.m.raft.GRPC || reply.GetLeads() != (i == n) {
-			t.Errorf("master %d says that %v leads, %v", i, reply, err)
-		}
-		if i == n {
-			continue
-		}
-		_, err = api.NewGroupServiceClient(c.conn).ListMasters(t.Context(), &api.ListMastersRequest{})
-		if nl, ok := errors.AsType[*rpcerr.NotLeader](err); !ok || nl.Leader != l.m.raft.GRPC {
-			t.Errorf("follower %d answered %v", i, err)
-		}
 	}
+	// On a machine that stalls, the leader may step down between the questions.
+	must.Eventually(t, "all name the one that leads", func() bool {
+		n, l := g.leader()
+		for i, c := range g.up {
+			reply, err := api.NewGroupServiceClient(c.conn).Leader(t.Context(), &api.LeaderRequest{})
+			if err != nil || reply.GetAddress() != l.m.raft.GRPC || reply.GetLeads() != (i == n) {
+				t.Logf("master %d says that %v leads, %v", i, reply, err)
+				return false
+			}
+			if i == n {
+				continue
+			}
+			_, err = api.NewGroupServiceClient(c.conn).ListMasters(t.Context(), &api.ListMastersRequest{})
+			if nl, ok := errors.AsType[*rpcerr.NotLeader](err); !ok || nl.Leader != l.m.raft.GRPC {
+				t.Logf("follower %d answered %v", i, err)
+				return false
+			}
+		}
+		return true
+	})
 }
 
 // TestOtherAddress: a follower that comes back on other ports is found again.
