@@ -21,6 +21,7 @@ func TestLocalUsersWithoutSecurity(t *testing.T) {
 	env := []string{fmt.Sprint("MILLRACE_SECURITY_READ_UIDS=", reader), fmt.Sprint("MILLRACE_GATEWAY_WRITE_UIDS=", writer), fmt.Sprint("MILLRACE_SECURITY_ADMIN_UIDS=", admin)}
 	s := newSiteWith(t, env, "256MiB", "write=through", "ttl=100ms")
 	s.write(t, "d/f", "f", 10)
+	s.write(t, "pinned/f", "f", 10) // attempts come in any order, and only an administrator may free what is pinned
 	must.OK(t, errors.Join(os.Chmod(s.source, 0o777), os.Chmod(s.source+"/d/f", 0o644)))
 	s.run(t, "sync", "/")
 	ctx, master, worker := t.Context(), s.Masters()[0], s.Workers()[0]
@@ -29,7 +30,7 @@ func TestLocalUsersWithoutSecurity(t *testing.T) {
 		"HTTP: list":     {access.Load, func(u caller) error { return u.request(ctx, console, "GET", "/api/v1/ls?path=/") }},
 		"HTTP: free":     {access.Load, func(u caller) error { return u.request(ctx, console, "POST", "/api/v1/free?path=/d") }},
 		"HTTP: metrics":  {access.Load, func(u caller) error { return u.request(ctx, ops, "GET", "/metrics") }},
-		"HTTP: pin":      {access.Admin, func(u caller) error { return u.request(ctx, console, "POST", "/api/v1/pin?path=/d") }},
+		"HTTP: pin":      {access.Admin, func(u caller) error { return u.request(ctx, console, "POST", "/api/v1/pin?path=/pinned") }},
 		"HTTP: settings": {access.Admin, func(u caller) error { return u.request(ctx, ops, "GET", "/debug/config") }},
 		"pose as a worker": {access.Admin, func(u caller) error {
 			return u.call(ctx, master.Address("grpc"), api.WriteService_Committed_FullMethodName)
@@ -43,7 +44,7 @@ func TestLocalUsersWithoutSecurity(t *testing.T) {
 	for line, needs := range map[string]access.Level{
 		"cat /d/f": access.Load, "load /d": access.Load, "status": access.Load, "du --cached /": access.Load,
 		"put - /UID": access.Write, "mkdir /dir-UID": access.Write,
-		"ufs add /etc-UID file://" + t.TempDir(): access.Admin, "pin /d": access.Admin,
+		"ufs add /etc-UID file://" + t.TempDir(): access.Admin, "pin /pinned": access.Admin,
 	} {
 		attempts[line] = attempt{needs, func(u caller) error { return u.command(ctx, line) }}
 	}
