@@ -26,8 +26,8 @@ type PrefetchOptions struct {
 
 // Prefetcher is a Handler that takes hints.
 type Prefetcher interface {
-	// Prefetch starts a fetch, or declines without an error. The ticket
-	// is as in Handler.Open, and ctx as in File.Read.
+	// Prefetch starts a fetch, or declines without an error. It waits for the bytes only at PriorityRead.
+	// The ticket is as in Handler.Open, and ctx as in File.Read.
 	Prefetch(ctx context.Context, t *block.Ticket, o PrefetchOptions) error
 }
 

@@ -7,6 +7,7 @@ import (
 	"github.com/hashicorp/golang-lru/v2/simplelru"
 
 	"millrace/block"
+	"millrace/tier"
 )
 
 const (
@@ -15,8 +16,6 @@ const (
 	crowdHosts = 3
 	// A host is reading a file once it has got crowdBytes, more than a header, with no pause of crowdPause.
 	crowdBytes, crowdPause = 1 << 20, 2 * time.Second
-	// sharedFor is how long a file then stays shared. The owner no longer sees the readers of hosts that copy it.
-	sharedFor = time.Minute
 	// crowdFiles bounds the files that are watched.
 	crowdFiles = 4096
 )
@@ -82,6 +81,6 @@ func (c *crowds) note(id block.FileID, host string, n int64, now time.Time) {
 		}
 	}
 	if reading >= crowdHosts {
-		f.sharedUntil = now.Add(sharedFor)
+		f.sharedUntil = now.Add(tier.SharedFor) // the owner no longer sees the readers of hosts that copy it
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"millrace/block"
+	"millrace/tier"
 )
 
 func TestCrowds(t *testing.T) {
@@ -27,8 +28,8 @@ func TestCrowds(t *testing.T) {
 			all.note(file, fmt.Sprint("host", i%c.hosts), c.bytes, now)
 			now = now.Add(c.pause)
 		}
-		if all.isShared(file, now) != c.shared || all.isShared(file, now.Add(sharedFor)) || all.isShared(block.FileID{2}, now) {
-			t.Errorf("%s: shared: %v, and later: %v", name, all.isShared(file, now), all.isShared(file, now.Add(sharedFor)))
+		if all.isShared(file, now) != c.shared || all.isShared(file, now.Add(tier.SharedFor)) || all.isShared(block.FileID{2}, now) {
+			t.Errorf("%s: shared: %v, and later: %v", name, all.isShared(file, now), all.isShared(file, now.Add(tier.SharedFor)))
 		}
 	}
 }

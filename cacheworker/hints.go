@@ -53,7 +53,7 @@ func (w *Worker) fetchAndWait(ctx context.Context, t *block.Ticket, e block.Exte
 	if e.IsEmpty() || t.Unsettled || w.tier.Admits(tier.FileOf(t), "") != nil || w.tier.Has(t.FileID, e) {
 		return nil
 	}
-	f := &openFile{w: w, t: t, readers: w.ahead.Open(t.FileID, t.Geometry())}
+	f := w.open(t)
 	defer f.Close()
 	return f.Read(ctx, blockio.ReadRequest{Extent: e, Priority: blockio.PriorityRead}, discard{})
 }

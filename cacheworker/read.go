@@ -38,7 +38,12 @@ func (w *Worker) Open(ctx context.Context, t *block.Ticket) (blockio.File, error
 	if err := w.checkTicket(ctx, t); err != nil {
 		return nil, err
 	}
-	return &openFile{w: w, t: t, readers: w.ahead.Open(t.FileID, t.Geometry())}, nil
+	return w.open(t), nil
+}
+
+// open is Open for a ticket that has been checked.
+func (w *Worker) open(t *block.Ticket) *openFile {
+	return &openFile{w: w, t: t, readers: w.ahead.Open(t.FileID, t.Geometry())}
 }
 
 // Describe implements blockio.Describer.

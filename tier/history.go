@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"math"
 	"sync"
+	"time"
 
 	"millrace/block"
 )
@@ -19,11 +20,12 @@ const (
 	longRun, runPenalty = 8, 4
 	// A pass of fewer than longPass files must be repeated twice: a loader may scan its next shards, and then read them.
 	longPass = 64
-	// sharedFor is after what pause the hosts that read a file are another crowd.
-	sharedFor seconds = 60
 	// A file is popular if it was read popularLead more times than twice the mean, which follows the last meanReads.
 	popularLead, meanReads = 5, 64
 )
+
+// SharedFor is how long a file counts as shared after several hosts were last seen reading it.
+const SharedFor = time.Minute
 
 // history remembers this host's reads of files from other hosts, and finds those that it
 // reads more often than a shuffle among the hosts explains. A file displaces the one that has its slot,
@@ -103,7 +105,7 @@ func (h *history) share(id block.FileID, now seconds) (isNew bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	r := h.slot(id)
-	isNew, r.shared, r.wanted = r.shared == 0 || now-r.shared > sharedFor, now, true
+	isNew, r.shared, r.wanted = r.shared == 0 || now-r.shared > seconds(SharedFor/time.Second), now, true
 	return isNew
 }
 

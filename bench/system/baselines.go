@@ -52,12 +52,10 @@ func (in *Instance) localFiles(ctx context.Context, parent string) error {
 // BareFUSE is a read-only mount of local files, by package barefuse. mode is "passthrough" or "copy".
 func BareFUSE(name, mode string, files System) System {
 	return System{Name: name, Kind: score.Baseline, start: func(ctx context.Context, in *Instance) error {
-		self, err := os.Executable()
-		if err := errors.Join(err, files.start(ctx, in)); err != nil {
+		self, source, err := in.startSource(ctx, files)
+		if err != nil {
 			return err
 		}
-		source := in.Roots[0]
-		in.Roots = nil
 		return in.mount(ctx, self, func(point, _ string) []string { return []string{barefuse.Command, mode, source, point} })
 	}}
 }
@@ -66,12 +64,10 @@ func BareFUSE(name, mode string, files System) System {
 // in a Layout with Apart. scheme is "tcp" or "tls".
 func BareRemote(name, scheme string) System {
 	return System{Name: name, Kind: score.Baseline, start: func(ctx context.Context, in *Instance) error {
-		self, err := os.Executable()
-		if err := errors.Join(err, Disk().start(ctx, in)); err != nil {
+		self, source, err := in.startSource(ctx, Disk())
+		if err != nil {
 			return err
 		}
-		source := in.Roots[0]
-		in.Roots = nil
 		const serverName = "worker-0"
 		host, err := in.Site.host(ctx, serverName)
 		if err != nil {
@@ -100,6 +96,16 @@ func BareRemote(name, scheme string) System {
 		}
 		return nil
 	}}
+}
+
+// startSource returns the program of a bare mount and the directory that it shows, which is no root for readers.
+func (in *Instance) startSource(ctx context.Context, files System) (program, dir string, err error) {
+	program, err = os.Executable()
+	if err := errors.Join(err, files.start(ctx, in)); err != nil {
+		return "", "", err
+	}
+	dir, in.Roots = in.Roots[0], nil
+	return program, dir, nil
 }
 
 func listens(ctx context.Context, address string) error {
