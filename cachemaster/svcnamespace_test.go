@@ -355,10 +355,14 @@ func TestNamesInUseStayFresh(t *testing.T) {
 		s.Set("d/a", strings.Repeat("1", i+2))
 		c.clock.advance(early)
 		must.Eventually(t, "the directory is listed again", func() bool { return c.m.ns.Figures().RefreshLists == int64(i+1) })
-		must.Eventually(t, "the answer is new", func() bool {
-			r, err := c.stat(t, "/s/d/a")
-			return err == nil && r.GetEntry().GetSize() == int64(i+2)
+		// A reader must not ask yet: a listing withdraws a changed name before it is kept itself.
+		must.Eventually(t, "the new listing is kept", func() bool {
+			info, known := c.m.ns.Cached("/s/d/a")
+			return known && info.Size == int64(i+2)
 		})
+		if r, err := c.stat(t, "/s/d/a"); err != nil || r.GetEntry().GetSize() != int64(i+2) {
+			t.Errorf("after the renewal: %v, %v", r, err)
+		}
 		c.clock.advance(20 * time.Second)
 		r, err := c.stat(t, "/s/d/a")
 		if v := r.GetValidMs(); err != nil || v < 60_000 || v > 80_000 {
