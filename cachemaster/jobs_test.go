@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -327,18 +328,13 @@ func TestJob(t *testing.T) {
 	s := memufs.New(tree(sizes...))
 	c := start(t, t.TempDir(), map[string]*memufs.Store{"s": s}, testConfig())
 	c.mount(t, "/", "mem://s", nil)
-	id := c.submit(t, "/d")
-	// No worker: the job waits.
-	must.Eventually(t, "the job waits", func() bool {
-		j, err := c.jobs.GetJob(t.Context(), &api.GetJobRequest{Id: id})
-		return err == nil && j.GetState() == api.JobState_JOB_STATE_RUNNING && j.GetFiles().GetListed() == many
-	})
 	w1, w2 := newFakeWorker(t, "w1"), newFakeWorker(t, "w2")
 	w1.breaks, w2.breaks = 1, 1
 	w1.fail["d/f003"], w2.fail["d/f003"] = errs.Unavailable, errs.Unavailable
 	w1.once, w2.once = true, true
 	c.join(t, w1)
 	c.join(t, w2)
+	id := c.submit(t, "/d") // after both have joined, so that both jobs have the same owners
 	wantJob(t, c.await(t, id), api.JobState_JOB_STATE_SUCCEEDED,
 		&api.JobSums{Listed: many, Loaded: many - 1, AlreadyCached: 1}, &api.JobSums{Listed: total, Loaded: total})
 
@@ -352,6 +348,20 @@ func TestJob(t *testing.T) {
 	if err != nil || len(list.GetJobs()) != 2 || list.GetJobs()[0].GetId() != second {
 		t.Errorf("jobs = %v, %v", list, err)
 	}
+}
+
+func TestJobWaitsForAWorker(t *testing.T) {
+	t.Parallel()
+	c := start(t, t.TempDir(), map[string]*memufs.Store{"s": memufs.New(tree(slices.Repeat([]int{10}, many)...))}, testConfig())
+	c.mount(t, "/", "mem://s", nil)
+	id := c.submit(t, "/d")
+	must.Eventually(t, "the job waits", func() bool {
+		j, err := c.jobs.GetJob(t.Context(), &api.GetJobRequest{Id: id})
+		return err == nil && j.GetState() == api.JobState_JOB_STATE_RUNNING && j.GetFiles().GetListed() == many
+	})
+	c.join(t, newFakeWorker(t, "w1"))
+	wantJob(t, c.await(t, id), api.JobState_JOB_STATE_SUCCEEDED,
+		&api.JobSums{Listed: many, Loaded: many}, &api.JobSums{Listed: 10 * many, Loaded: 10 * many})
 }
 
 func TestJobFailures(t *testing.T) {
