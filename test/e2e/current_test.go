@@ -14,17 +14,34 @@ import (
 
 // What a descriptor reads after its file has changed.
 
+// copyInKernel copies a few bytes from or to a mapping. A page fault in Go code would hold up the garbage
+// collector, and with it this process's relay to the bucket, for which the fault may be waiting.
+func (s *site) copyInKernel(to, from []byte) {
+	s.t.Helper()
+	r, w, err := os.Pipe()
+	s.ok(err)
+	defer r.Close()
+	_, err = w.Write(from)
+	s.ok(errors.Join(err, w.Close()))
+	_, err = io.ReadFull(r, to)
+	s.ok(err)
+}
+
 // readerSeesEdits changes a file in every way, while a descriptor and a mapping from before read it.
 func (s *site) readerSeesEdits(name, text string) {
 	s.t.Helper()
 	reader := s.open(name, os.O_RDONLY, "")
 	s.reads(reader, text)
 	mapped, err := unix.Mmap(int(reader.Fd()), 0, 4, unix.PROT_READ, unix.MAP_SHARED)
-	s.ok(errors.Join(err, sameText(name, mapped, text[:4])))
+	s.ok(err)
 	defer func() { s.ok(unix.Munmap(mapped)) }()
+	seen := make([]byte, len(mapped))
+	s.copyInKernel(seen, mapped)
+	s.ok(sameText(name, seen, text[:4]))
 
 	writer := s.open(name, os.O_WRONLY, "EDIT")
-	s.ok(sameText(name, mapped, "EDIT"))
+	s.copyInKernel(seen, mapped)
+	s.ok(sameText(name, seen, "EDIT"))
 	s.reads(reader, "EDIT"+text[4:])
 	s.ok(writer.Close())
 	s.ok(s.open(name, os.O_WRONLY|os.O_APPEND, "MORE").Close())

@@ -51,13 +51,13 @@ func mappingsWrite(s *site) {
 	f := s.create("f", "....")
 	m, err := unix.Mmap(int(f.Fd()), 0, 4, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_SHARED)
 	s.ok(err)
-	m[0] = 'a'
+	s.copyInKernel(m[0:1], []byte("a"))
 	s.ok(unix.Msync(m, unix.MS_SYNC))
 	s.has("f", "a...")
-	m[1] = 'b'
+	s.copyInKernel(m[1:2], []byte("b"))
 	s.ok(f.Close())
 	s.ok(s.stores("f", "ab.."))
-	m[2] = 'c'
+	s.copyInKernel(m[2:3], []byte("c"))
 	s.ok(unix.Munmap(m))
 	eventually(s.t, "the end of the mapping commits", func() error { return s.stores("f", "abc.") })
 }
