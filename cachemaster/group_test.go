@@ -334,6 +334,25 @@ func TestAddWasCutOff(t *testing.T) {
 	g.awaitState("m1", masterFollower)
 }
 
+// TestAddAfterSilence: a master that falls silent while it waits is added when it is back.
+func TestAddAfterSilence(t *testing.T) {
+	t.Parallel()
+	g := newGroup(t, 1, 2)
+	g.startAll(2)
+	g.awaitState("m1", masterWaiting)
+	g.stop(1)
+	_, l := g.leader()
+	must.Eventually(t, "m1 is no longer listed", func() bool {
+		l.clock.advance(members.SilentAfter)
+		return len(g.states()) == 1
+	})
+	_, err := api.NewGroupServiceClient(l.conn).AddMaster(t.Context(), &api.AddMasterRequest{Id: "m1"})
+	wantKind(t, "adding a silent master", err, errs.Unavailable) // which clients repeat
+	g.start(1)
+	g.add("m1")
+	g.awaitState("m1", masterFollower)
+}
+
 // TestAddedMasterLeads: one that is elected before the next answer to its
 // announcement, which says that it was added, serves at once.
 func TestAddedMasterLeads(t *testing.T) {

@@ -168,8 +168,7 @@ func (s *Service) AddMaster(ctx context.Context, r *api.AddMasterRequest) (*api.
 	}
 	a, heard := s.Announcements.Recent(id)
 	if !heard {
-		return nil, errs.E(errs.NotFound, "add master", id, errors.New("no master of this ID has announced itself to the leader")).
-			WithHint("start it with its own id, the group's voters, and the addresses of the masters (cluster.masters)")
+		return nil, s.unheard(id)
 	}
 	if a.GetEmpty() {
 		if member { // it was stopped before it got the log, and waits for its removal; it has never voted
@@ -189,6 +188,17 @@ func (s *Service) AddMaster(ctx context.Context, r *api.AddMasterRequest) (*api.
 		return nil, err
 	}
 	return &api.AddMasterReply{}, s.Raft.Register(ctx, fsm.Master{ID: id, GRPC: a.GetGrpc(), HTTP: a.GetHttp()})
+}
+
+// unheard explains why a master without a recent announcement cannot be added. One that was heard
+// before may be back soon: it announces nothing while it creates its Raft log, however slow its disk is.
+func (s *Service) unheard(id string) error {
+	if s.Announcements.Knows(id) {
+		return &rpcerr.Outside{Err: errs.E(errs.Unavailable, "add master", id, errors.New("it has stopped announcing itself to the leader")).
+			WithHint("check that it runs, and read its log")}
+	}
+	return errs.E(errs.NotFound, "add master", id, errors.New("no master of this ID has announced itself to the leader")).
+		WithHint("start it with its own id, the group's voters, and the addresses of the masters (cluster.masters)")
 }
 
 // awaitCaughtUp waits until a master has applied what this one has now.

@@ -65,6 +65,14 @@ func (a *Announcements) Recent(id string) (*api.AnnounceRequest, bool) {
 	return h.AnnounceRequest, true
 }
 
+// Knows reports whether a master has announced itself, however long ago.
+func (a *Announcements) Knows(id string) bool {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	_, ok := a.heard[id]
+	return ok
+}
+
 // Forget forgets a master: what it said before does not hold any more.
 func (a *Announcements) Forget(id string) {
 	a.mu.Lock()
