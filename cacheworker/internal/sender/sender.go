@@ -31,7 +31,8 @@ const (
 	// anyBytes is no limit on the bytes in flight. Callers stream them, or bound their own buffers.
 	anyBytes = 1 << 60
 	// drainTimeout is how long the requests of a canceled upload may take to end by themselves.
-	drainTimeout = 5 * time.Second
+	// A busy server takes many seconds to answer for a part.
+	drainTimeout = 30 * time.Second
 )
 
 // The priorities of requests. Parts, of which one file may have any number, keep to the window, as

@@ -194,6 +194,23 @@ func TestUploadsThatFail(t *testing.T) {
 	}
 }
 
+// A request that is cut off may be carried out after the abort, and leave the upload in the bucket.
+func TestCanceledUploadAwaitsASlowAnswer(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ctx, transfer := New(stall).NewTransfer(t.Context())
+		to := &server{onPart: func(ctx context.Context, _ int) error {
+			transfer.Cancel(errs.Stale)
+			return wait.For(ctx, 20*time.Second)
+		}}
+		_, err := transfer.Upload(ctx, File{Store: to, Size: 1, Layout: 1, Part: func(block.Extent) (Part, error) {
+			return Part{Open: func() (io.ReaderAt, func()) { return strings.NewReader(text), func() {} }}, nil
+		}})
+		if !errors.Is(err, errs.Stale) || to.taken != 1 || to.aborted != 1 || to.abortedEarly {
+			t.Errorf("%v; %d parts were answered, and %d aborts; with parts in flight: %v", err, to.taken, to.aborted, to.abortedEarly)
+		}
+	})
+}
+
 // The last files wait for their turn much longer than the stall timeout.
 func TestFilesShareOneWindow(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
