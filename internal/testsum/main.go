@@ -1,7 +1,7 @@
 // Command testsum runs `go test` and prints what a reader of a CI log needs: go test's
 // line for each package as it ends, the whole output of what failed, where the time
-// went, each skip with its reason, the first lines of each failure again with the
-// command that repeats it, and sums.
+// went, each skip with its reason, the command that repeats each failure, the first
+// lines of each failure again, and sums.
 //
 //	testsum [-changed COMMIT] [-plain PROGRAM] PACKAGE... [-- FLAGS OF GO TEST]
 //

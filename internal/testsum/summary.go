@@ -116,6 +116,7 @@ func (s *summary) endPackage(p test, failed bool) {
 				s.noteRepeat(t)
 			}
 			s.flush(t)
+			s.notePanic(t)
 		}
 		delete(s.output, t)
 	}
@@ -123,6 +124,16 @@ func (s *summary) endPackage(p test, failed bool) {
 	if failed && !slices.ContainsFunc(s.again, func(c string) bool { return strings.Contains(c+" ", " PKG="+p.pkg+" ") }) {
 		s.failed = max(s.failed, 1)
 		s.noteRepeat(p)
+	}
+}
+
+// notePanic records why the program of a package has ended before its tests, if t's output tells.
+func (s *summary) notePanic(t test) {
+	for _, line := range s.output[t] {
+		if strings.HasPrefix(line, "panic: ") || strings.HasPrefix(line, "fatal error: ") {
+			s.causes = append(s.causes, t.pkg+": "+strings.TrimSpace(line))
+			return
+		}
 	}
 }
 
@@ -153,11 +164,11 @@ func (s *summary) print() {
 	for _, line := range s.skips {
 		fmt.Fprintln(s.w, "SKIP", line)
 	}
-	for _, cause := range s.causes {
-		fmt.Fprintln(s.w, "FAILED", cause)
-	}
 	for _, command := range s.again {
 		fmt.Fprintln(s.w, "REPEAT", command)
+	}
+	for _, cause := range s.causes { // last, since often only the end of a log is kept
+		fmt.Fprintln(s.w, "FAILED", cause)
 	}
 	if s.long > 0 {
 		fmt.Fprintf(s.w, "%d long tests are left to make test-full\n", s.long)

@@ -49,8 +49,8 @@ func TestSummary(t *testing.T) {
 			name: "a property is repeated with its seed",
 			events: `{"Action":"output","Package":"p","Test":"A/x","Output":"or -rapid.seed=42\n"}
 {"Action":"fail","Package":"p","Test":"A/x"}`,
-			want: "or -rapid.seed=42\nFAILED p A/x: or -rapid.seed=42\n" +
-				`REPEAT make test PKG=p TEST_FLAGS='-run "^A\b" -rapid.seed=42'` + "\n0 passed, 1 failed, 0 skipped\n",
+			want: "or -rapid.seed=42\n" +
+				`REPEAT make test PKG=p TEST_FLAGS='-run "^A\b" -rapid.seed=42'` + "\nFAILED p A/x: or -rapid.seed=42\n0 passed, 1 failed, 0 skipped\n",
 			failed: 1,
 		},
 		{
@@ -61,7 +61,7 @@ func TestSummary(t *testing.T) {
 {"Action":"output","Package":"p","Output":"FAIL\n"}
 {"Action":"output","Package":"p","Output":"FAIL\tp\t0.1s\n"}
 {"Action":"fail","Package":"p"}`,
-			want:   "    a_test.go:1: wrong\n--- FAIL: A (0.00s)\nFAIL\tp\t0.1s\nFAIL\nFAILED p A: a_test.go:1: wrong\n" + repeatA + "0 passed, 1 failed, 0 skipped\n",
+			want:   "    a_test.go:1: wrong\n--- FAIL: A (0.00s)\nFAIL\tp\t0.1s\nFAIL\n" + repeatA + "FAILED p A: a_test.go:1: wrong\n0 passed, 1 failed, 0 skipped\n",
 			failed: 1,
 		},
 		{
@@ -69,15 +69,15 @@ func TestSummary(t *testing.T) {
 			events: `{"Action":"output","Package":"p","Test":"A","Output":"wrong\n"}` +
 				strings.Repeat(`{"Action":"output","Package":"p","Test":"A","Output":"log\n"}`, 50) +
 				`{"Action":"fail","Package":"p","Test":"A"}`,
-			want: "wrong\n" + strings.Repeat("log\n", 50) +
-				"FAILED p A: wrong\n" + strings.Repeat("\tlog\n", openingLines-1) + repeatA + "0 passed, 1 failed, 0 skipped\n",
+			want: "wrong\n" + strings.Repeat("log\n", 50) + repeatA +
+				"FAILED p A: wrong\n" + strings.Repeat("\tlog\n", openingLines-1) + "0 passed, 1 failed, 0 skipped\n",
 			failed: 1,
 		},
 		{
 			name: "a panic in a test that never ended",
 			events: `{"Action":"output","Package":"p","Test":"A","Output":"panic: boom\n"}
 {"Action":"fail","Package":"p"}`,
-			want:   "panic: boom\n" + repeatA + "0 passed, 1 failed, 0 skipped\n",
+			want:   "panic: boom\n" + repeatA + "FAILED p: panic: boom\n0 passed, 1 failed, 0 skipped\n",
 			failed: 1,
 		},
 		{
