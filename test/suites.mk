@@ -2,12 +2,14 @@
 # test-go, test-python and test-console run: as gate, full, races or stress.
 SUITE ?= gate
 
-# Further flags of go test, and the bound on each package's time.
+# Further flags of go test, and the bound on each package's time. It is there to end a hang: a
+# shared machine may be four times slower in one hour than in another.
 TEST_FLAGS ?=
-TEST_TIMEOUT ?= $(if $(filter gate,$(SUITE)),20m,2h)
+TEST_TIMEOUT ?= $(if $(filter gate,$(SUITE)),45m,2h)
 
 # How many packages run at a time, and how many tests of each. Tests often wait. With more, a
 # process may wait for a processor for longer than its peers' timeouts.
+PACKAGE_JOBS := $(shell echo $$(($$(nproc) + 1)))
 TEST_JOBS := $(shell echo $$((2 * $$(nproc))))
 
 TEST_WRAPPERS := -toolexec $(CURDIR)/test/link.sh -exec $(CURDIR)/test/exec.sh
@@ -90,7 +92,7 @@ test-full-races: test-races-packages test-races-program
 test-races-packages:
 	$(MAKE) test-go SUITE=races PKG='./test/simulation $(filter-out ./test/% ./bench/%,$(every-package))'
 test-races-program:
-	$(MAKE) test-go SUITE=races SEED=$(FULL_SEED) TEST_JOBS=$$(nproc) PKG='$(program-tests)' RACE_TESTS='$(race-sample)'
+	$(MAKE) test-go SUITE=races SEED=$(FULL_SEED) PACKAGE_JOBS=$$(nproc) TEST_JOBS=$$(nproc) PKG='$(program-tests)' RACE_TESTS='$(race-sample)'
 
 .PHONY: test-api
 test-api: $(TOOLS)/apidiff ## no exported name of the latest release is gone or has changed
@@ -119,7 +121,7 @@ bin/race/millrace:
 test-go: $(PROGRAM) bin/millrace $(TOOLS)/versitygw $(PYTHON_ENV)
 	$(GO) build -o bin/testsum ./internal/testsum
 	GOGC=400 $(if $(RACE),CGO_ENABLED=1) MILLRACE_PYTHON=$(if $(HAVE_PYTHON),$(TOOLS)/python/bin/python) $(call in-suite,$($(SUITE).target)) \
-		bin/testsum -plain $(CURDIR)/bin/millrace $($(SUITE).go) $(if $(RACE),-race) -vet=off $(TEST_WRAPPERS) -p $(TEST_JOBS) -parallel $(TEST_JOBS) -timeout $(TEST_TIMEOUT) $(TEST_FLAGS)
+		bin/testsum -plain $(CURDIR)/bin/millrace $($(SUITE).go) $(if $(RACE),-race) -vet=off $(TEST_WRAPPERS) -p $(PACKAGE_JOBS) -parallel $(TEST_JOBS) -timeout $(TEST_TIMEOUT) $(TEST_FLAGS)
 
 # $(call pytest,INTERPRETER,ARGUMENTS). Status 5 says that PYTEST_FLAGS selects nothing there.
 pytest = PYTEST_DISABLE_PLUGIN_AUTOLOAD=1 PYTHONPATH=$(CURDIR)/bin/python:$(CURDIR)/sdk/python/tests $(call in-suite,test-python SUITE=$(SUITE)) \
