@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"time"
 
 	"millrace/block"
 )
@@ -113,6 +114,14 @@ type Prompt interface {
 	ReadNow(ctx context.Context, req ReadRequest, p []byte) (crc uint32, ok bool)
 	// SendNow is Read for at most MaxDataFrame bytes.
 	SendNow(ctx context.Context, req ReadRequest, w Responder) (ok bool, err error)
+}
+
+// PromptHandler is a Handler that can open tickets without waiting, as Prompt reads. Then a file whose bytes
+// are at hand is opened and sent where its request is received.
+type PromptHandler interface {
+	// OpenNow is the Guest's Judge, if g is not nil, and Open. If it returns no File it has done nothing,
+	// and those are called.
+	OpenNow(ctx context.Context, g Guest, t *block.Ticket) (f File, until time.Time)
 }
 
 // Descriptors is a File that can hand out descriptors of what it reads from.

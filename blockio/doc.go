@@ -36,7 +36,7 @@
 // A Server owns, per connection, one goroutine that reads frames and one per
 // request in flight, at most ServerConfig.MaxRequests of them, and a few that
 // wait for the next request; Serve waits for all. What a File has at hand (see
-// Prompt) is answered by the goroutine that reads frames, while nobody else
+// Prompt and PromptHandler) is answered by the goroutine that reads frames, while nobody else
 // sends: nobody is woken for it, and small answers gather until there is
 // nothing more to read. A Conn owns one goroutine that reads frames, and
 // computes the checksums of pages as they arrive, and one that writes what the
@@ -45,8 +45,8 @@
 // # Packets
 //
 // Packets and wake-ups cost more than the bytes of a small file. So a CLOSE travels
-// with the next request, an END shares the last packet of its bytes (TCP_CORK), and
-// a client sleeps until much of a large frame has arrived (SO_RCVLOWAT).
+// with the next request, an END shares the last packet of its bytes (TCP_CORK, or one write
+// with TLS), and a client sleeps until much of a large frame has arrived (SO_RCVLOWAT).
 //
 // # Invariants
 //

@@ -57,12 +57,17 @@ func rawConn(conn net.Conn) syscall.RawConn {
 	return nil
 }
 
-// writeAll sends several pieces in as few system calls as possible.
-func writeAll(conn net.Conn, pieces *net.Buffers) (int64, error) {
-	if tls, ok := conn.(*security.TLSConn); ok {
+// writeAll sends several pieces in as few system calls as possible. With more, the next write follows at
+// once, and may take them along.
+func writeAll(conn net.Conn, pieces *net.Buffers, more bool) (int64, error) {
+	switch tls, ok := conn.(*security.TLSConn); {
+	case !ok:
+		return pieces.WriteTo(conn)
+	case more:
+		return tls.WriteMore(*pieces)
+	default:
 		return tls.WriteBuffers(*pieces)
 	}
-	return pieces.WriteTo(conn)
 }
 
 // lock takes the writer for one frame.
@@ -78,14 +83,14 @@ func (w *frameWriter) free() bool { return w.turns.isFree() }
 // unlock sends what was gathered, unless someone waits who will.
 func (w *frameWriter) unlock() {
 	if len(w.buf) > 0 && (w.waiting.Load() == 0 || len(w.buf) >= outBufferSize/2) {
-		_ = w.flush(nil) // kept in w.err
+		_ = w.flush() // kept in w.err
 	}
 	w.turns.give()
 }
 
 // data sends one DATA frame whose payload is small followed by large. Both
-// are the caller's again when it returns.
-func (w *frameWriter) data(p Priority, h *header, small, large []byte) error {
+// are the caller's again when it returns. The last frame of a request may leave with its END.
+func (w *frameWriter) data(p Priority, h *header, small, large []byte, last bool) error {
 	w.lock(p)
 	defer w.unlock()
 	if w.err != nil {
@@ -97,7 +102,7 @@ func (w *frameWriter) data(p Priority, h *header, small, large []byte) error {
 	h.Length = uint32(len(small) + len(large))
 	w.buf = appendHeader(w.buf, h)
 	w.buf = append(w.buf, small...)
-	return w.flush(large)
+	return w.send(large, last)
 }
 
 // answer is the last of what a request sends: a DATA frame with the bytes that
@@ -163,20 +168,23 @@ func (w *frameWriter) makeRoom(n int) error {
 	if len(w.buf)+n <= cap(w.buf) {
 		return nil
 	}
-	return w.flush(nil)
+	return w.flush()
 }
 
-// flush sends what was gathered and then more.
-func (w *frameWriter) flush(more []byte) error {
+// flush sends what was gathered.
+func (w *frameWriter) flush() error { return w.send(nil, false) }
+
+// send sends what was gathered and then large. beforeEnd says that an END follows at once.
+func (w *frameWriter) send(large []byte, beforeEnd bool) error {
 	if w.err != nil {
 		return w.err
 	}
 	w.extendDeadline()
 	w.vec = append(w.room[:0], w.buf)
-	if len(more) > 0 {
-		w.vec = append(w.vec, more)
+	if len(large) > 0 {
+		w.vec = append(w.vec, large)
 	}
-	n, err := writeAll(w.conn, &w.vec)
+	n, err := writeAll(w.conn, &w.vec, beforeEnd)
 	w.cork.set(0)
 	w.room = [2][]byte{} // forget the caller's bytes
 	w.buf = w.buf[:0]

@@ -104,7 +104,18 @@ func (r *request) reauthorize() error {
 	return err
 }
 
-// openTicket is the one way to the Handler's files. The caller has the one reference.
+// openNow opens the ticket of an OPEN_READ if that takes no waiting.
+func (r *request) openNow() {
+	if c := r.conn; c.srv.prompt != nil {
+		v := verdict{tokens: c.tokens.Load()}
+		var f File
+		if f, v.until = c.srv.prompt.OpenNow(r.ctx, c.guest, r.ticket); f != nil {
+			r.handle = r.newFile(f, r.ticket, v)
+		}
+	}
+}
+
+// openTicket opens a ticket if the Guest allows it.
 func (r *request) openTicket(t *block.Ticket) (*openFile, error) {
 	v, err := r.authorize(t)
 	if err != nil {
@@ -114,5 +125,10 @@ func (r *request) openTicket(t *block.Ticket) (*openFile, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &openFile{file: f, ticket: t, geometry: t.Geometry(), size: r.size, refs: 1, verdict: v}, nil
+	return r.newFile(f, t, v), nil
+}
+
+// newFile returns an open file, of which the caller has the one reference.
+func (r *request) newFile(f File, t *block.Ticket, v verdict) *openFile {
+	return &openFile{file: f, ticket: t, geometry: t.Geometry(), size: r.size, refs: 1, verdict: v}
 }

@@ -2,6 +2,7 @@ package blockio
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -22,6 +23,7 @@ import (
 type promptFile struct {
 	*testFile
 	late            bool
+	failure         error  // of SendNow and Read
 	wrong           uint32 // what is wrong with the checksums of ReadNow
 	now, sent, read atomic.Int32
 }
@@ -42,12 +44,12 @@ func (f *promptFile) SendNow(_ context.Context, req ReadRequest, w Responder) (b
 		return false, nil
 	}
 	f.sent.Add(1)
-	return true, f.serve(req, w)
+	return true, cmp.Or(f.serve(req, w), f.failure)
 }
 
 func (f *promptFile) Read(ctx context.Context, req ReadRequest, w Responder) error {
 	f.read.Add(1)
-	return f.testFile.Read(ctx, req, w)
+	return cmp.Or(f.testFile.Read(ctx, req, w), f.failure)
 }
 
 func (f *promptFile) handler() *testHandler {
@@ -101,6 +103,69 @@ func TestPrompt(t *testing.T) {
 						t.Errorf("%d, %d and %d requests, want %+v", now, sent, read, tc)
 					}
 				})
+			}
+		})
+	}
+}
+
+// promptHandler opens its file at once, unless the path is "late".
+type promptHandler struct {
+	*testHandler
+	file  *promptFile
+	opens atomic.Int32
+}
+
+func (h *promptHandler) Open(context.Context, *block.Ticket) (File, error) {
+	h.opens.Add(1)
+	return h.file, nil
+}
+
+func (h *promptHandler) OpenNow(_ context.Context, _ Guest, t *block.Ticket) (File, time.Time) {
+	if t.Path == "late" {
+		return nil, time.Time{}
+	}
+	return h.file, time.Time{}
+}
+
+// Whichever way an OPEN_READ takes, its file is opened and closed once, and its room is given back.
+func TestPromptOpenRead(t *testing.T) {
+	const length = 100_000
+	for name, tc := range map[string]struct {
+		path              string
+		late, fails       bool
+		following         int64
+		opens, sent, read int32
+	}{
+		"at hand":             {path: "f", sent: 1},
+		"bytes not at hand":   {path: "f", late: true, read: 1},
+		"ticket not at hand":  {path: "late", opens: 1, read: 1},
+		"more is announced":   {path: "f", following: 1, opens: 1, read: 1},
+		"a failure at once":   {path: "f", fails: true, sent: 1},
+		"a failure afterward": {path: "f", late: true, fails: true, read: 1},
+	} {
+		t.Run(name, func(t *testing.T) {
+			f := &promptFile{testFile: &testFile{data: pattern(length)}, late: tc.late}
+			if tc.fails {
+				f.failure = errs.Corrupt
+			}
+			h, cfg := &promptHandler{testHandler: &testHandler{}, file: f}, DefaultServerConfig()
+			cfg.MaxHandles = 1
+			c, p := startServer(t, "tcp", cfg, h).dial(t), make([]byte, length)
+			handle, err := c.OpenRead(t.Context(), ticketOf(tc.path, length), p, 0, ReadOptions{Following: tc.following})
+			if opens, sent, read := h.opens.Load(), f.sent.Load(), f.read.Load(); opens != tc.opens || sent != tc.sent || read != tc.read {
+				t.Errorf("%d opens, %d and %d reads, want %+v", opens, sent, read, tc)
+			}
+			if !errors.Is(err, f.failure) || err == nil && !bytes.Equal(p, f.data) {
+				t.Fatalf("wrong bytes, or %v", err)
+			}
+			if err == nil {
+				_, err = c.ReadAt(t.Context(), handle, p, 0, ReadOptions{})
+				must.OK(t, err)
+				c.CloseHandle(handle)
+			}
+			mustOpen(t, c, "late", length)
+			if n := f.closed.Load(); n != 1 {
+				t.Errorf("closed %d times", n)
 			}
 		})
 	}

@@ -103,14 +103,11 @@ func (r *request) run() {
 // sending, and the File has the bytes at hand. END leaves with what follows, or
 // when push is called.
 func (r *request) runNow() bool {
-	if r.head.Op != opRead || r.refuse != nil || r.verdictExpired {
+	f, ok := r.prompt()
+	if !ok {
 		return false
 	}
-	f, ok := r.handle.file.(Prompt)
 	e := r.ranges[0]
-	if !ok || e.IsEmpty() || e.Length > MaxDataFrame || !r.conn.out.free() {
-		return false
-	}
 	r.read.Extent, r.allowed = e, e.Length
 	var err error
 	if r.mark != 0 { // Place is asked before any byte is sent
@@ -124,11 +121,31 @@ func (r *request) runNow() bool {
 		r.allowed = 0
 		return false
 	}
+	if r.head.Op == opOpenRead {
+		r.endOpen(err)
+	}
 	r.over()
 	a := r.answer(err)
 	r.conn.out.endLater(r.head.Priority, &a)
 	r.conn.release(r)
 	return true
+}
+
+// prompt returns the File of a request that runNow may do. A file that it opens stays open for run.
+func (r *request) prompt() (Prompt, bool) {
+	if r.head.Op != opRead && r.head.Op != opOpenRead || r.refuse != nil || r.verdictExpired {
+		return nil, false
+	}
+	if e := r.ranges[0]; e.IsEmpty() || e.Length > MaxDataFrame || r.read.Following > 0 || !r.conn.out.free() {
+		return nil, false
+	}
+	if r.head.Op == opOpenRead {
+		if r.openNow(); r.handle == nil {
+			return nil, false
+		}
+	}
+	f, ok := r.handle.file.(Prompt)
+	return f, ok
 }
 
 // closeNow does a CLOSE that cannot wait for anything.
@@ -253,22 +270,24 @@ func (r *request) do() error {
 
 // open asks the Handler, reads what an OPEN_READ asks for and gives the file a
 // handle. The handle exists only if all of it went well.
-func (r *request) open() error {
-	c := r.conn
-	f, err := r.openTicket(r.ticket)
+func (r *request) open() (err error) {
+	if r.handle == nil {
+		r.handle, err = r.openTicket(r.ticket) // run gives it back
+	}
+	if err == nil && r.head.Op == opOpenRead {
+		err = r.serve()
+	}
+	r.endOpen(err)
+	return err
+}
+
+// endOpen turns the room that the request has taken into a handle, unless it has failed.
+func (r *request) endOpen(err error) {
 	if err != nil {
-		c.giveRoom(r.size)
-		return err
+		r.conn.giveRoom(r.size)
+	} else {
+		r.opened = r.conn.addFile(r.handle)
 	}
-	r.handle = f // run gives it back
-	if r.head.Op == opOpenRead {
-		if err := r.serve(); err != nil {
-			c.giveRoom(r.size)
-			return err
-		}
-	}
-	r.opened = c.addFile(r.handle)
-	return nil
 }
 
 // serve has the File answer one range after the other.
@@ -323,7 +342,7 @@ func (r *request) Write(p []byte) error {
 		}
 		n := min(len(p), MaxDataFrame-len(r.small))
 		h := r.dataHeader()
-		if err := r.conn.out.data(r.head.Priority, &h, r.small, p[:n]); err != nil {
+		if err := r.conn.out.data(r.head.Priority, &h, r.small, p[:n], n == len(p) && r.hasWrittenAll()); err != nil {
 			return err
 		}
 		r.small, p = r.small[:0], p[n:]
@@ -348,14 +367,14 @@ func (r *request) SendFile(f FileSection, off, n int64) error {
 	}
 	h := r.dataHeader()
 	if len(r.small) > 0 {
-		if err := r.conn.out.data(r.head.Priority, &h, r.small, nil); err != nil {
+		if err := r.conn.out.data(r.head.Priority, &h, r.small, nil, false); err != nil {
 			return err
 		}
 		r.small = r.small[:0]
 	}
 	for n > 0 {
 		k := min(n, MaxDataFrame)
-		last := k == n && r.written == r.allowed && len(r.ranges) == 1
+		last := k == n && r.hasWrittenAll()
 		if err := r.conn.out.dataFile(r.head.Priority, &h, f, off, int(k), last); err != nil {
 			return err
 		}
@@ -366,6 +385,9 @@ func (r *request) SendFile(f FileSection, off, n int64) error {
 	}
 	return nil
 }
+
+// hasWrittenAll reports whether only END is to follow the bytes that were admitted.
+func (r *request) hasWrittenAll() bool { return r.written == r.allowed && len(r.ranges) == 1 }
 
 // gatherFile reads few bytes to where they leave together with END.
 func (r *request) gatherFile(f FileSection, off int64, n int) error {

@@ -102,7 +102,7 @@ func (w *frameWriter) withDescriptors(p Priority, frames []byte, fds []*os.File)
 	w.lock(p)
 	defer w.unlock()
 	if len(w.buf) > 0 { // the descriptors belong to the first byte that is sent
-		_ = w.flush(nil) // kept in w.err
+		_ = w.flush() // kept in w.err
 	}
 	if w.err != nil {
 		return nil

@@ -117,7 +117,7 @@ func (w *frameWriter) zeros(n int) error {
 	for n > 0 {
 		k := min(n, cap(w.buf))
 		w.buf = w.buf[:k]
-		if err := w.flush(nil); err != nil {
+		if err := w.flush(); err != nil {
 			return err
 		}
 		n -= k

@@ -159,7 +159,7 @@ func (q *sendQueue) sendNow(nc net.Conn, head, data []byte, timeout time.Duratio
 		}
 		pieces = pieces[1:]
 	}
-	if _, err := writeAll(bulk, &pieces); err != nil {
+	if _, err := writeAll(bulk, &pieces, false); err != nil {
 		return err
 	}
 	return q.drain(nc, timeout)

@@ -28,13 +28,14 @@ type Server struct {
 	cfg        ServerConfig
 	id         Identity
 	handler    Handler
-	toucher    Toucher    // the handler, if it is one
-	recaller   Recaller   // the same
-	guard      Guard      // the same
-	drafts     Drafts     // the same
-	describer  Describer  // the same
-	prefetcher Prefetcher // the same
-	referrer   Referrer   // the same
+	toucher    Toucher       // the handler, if it is one
+	recaller   Recaller      // the same
+	prompt     PromptHandler // the same
+	guard      Guard         // the same
+	drafts     Drafts        // the same
+	describer  Describer     // the same
+	prefetcher Prefetcher    // the same
+	referrer   Referrer      // the same
 	writes     *writeBuffers
 	log        *slog.Logger
 	metrics    *serverMetrics
@@ -49,13 +50,14 @@ type Server struct {
 func NewServer(cfg ServerConfig, id Identity, h Handler, log *slog.Logger, reg prometheus.Registerer) *Server {
 	toucher, _ := h.(Toucher) // nil if it is none
 	recaller, _ := h.(Recaller)
+	prompt, _ := h.(PromptHandler)
 	guard, _ := h.(Guard)
 	drafts, _ := h.(Drafts)
 	describer, _ := h.(Describer)
 	prefetcher, _ := h.(Prefetcher)
 	referrer, _ := h.(Referrer)
 	return &Server{
-		cfg: cfg, id: id, handler: h, toucher: toucher, recaller: recaller, guard: guard, log: log, metrics: newServerMetrics(reg),
+		cfg: cfg, id: id, handler: h, toucher: toucher, recaller: recaller, prompt: prompt, guard: guard, log: log, metrics: newServerMetrics(reg),
 		drafts: drafts, describer: describer, prefetcher: prefetcher, referrer: referrer, writes: newWriteBuffers(),
 		conns:    fairshare.Descriptors(cfg.MaxConnections),
 		requests: sync.Pool{New: func() any { return newRequest() }},

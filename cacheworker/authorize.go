@@ -106,10 +106,15 @@ func (g *principal) rights(ctx context.Context) (*access.Rights, time.Time, erro
 
 // Judge implements blockio.Guest.
 func (g *principal) Judge(ctx context.Context, op string, t *block.Ticket) (time.Time, error) {
+	until, p, err := g.judge(ctx, op, t)
+	return until, g.audit(op, p, err)
+}
+
+// judge is Judge without the audit log. It also returns the ticket's path.
+func (g *principal) judge(ctx context.Context, op string, t *block.Ticket) (_ time.Time, p string, _ error) {
 	if !g.w.deps.Security.On() && g.peer.User.Account == nil {
-		return time.Time{}, nil
+		return time.Time{}, "", nil
 	}
-	var p string
 	rights, until, err := g.rights(ctx)
 	if err == nil && t != nil {
 		p, err = g.w.pathOf(ctx, t)
@@ -131,7 +136,7 @@ func (g *principal) Judge(ctx context.Context, op string, t *block.Ticket) (time
 		}
 		err = g.w.modes.read(ctx, account, t, p)
 	}
-	return until, g.audit(op, p, err)
+	return until, p, err
 }
 
 // audit adds err to the audit log if it is a refusal, and returns it.

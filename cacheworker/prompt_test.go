@@ -2,11 +2,14 @@ package cacheworker
 
 import (
 	"bytes"
+	"fmt"
+	"os"
 	"testing"
 
 	"millrace/block"
 	"millrace/blockio"
 	"millrace/internal/must"
+	"millrace/internal/security"
 	"millrace/internal/testenv"
 	"millrace/internal/testmode"
 )
@@ -127,4 +130,33 @@ func TestPromptReadsAhead(t *testing.T) {
 		gets, _ := r.store.fetched()
 		return gets > 0
 	})
+}
+
+// No master answers heartbeats here, so an OpenNow that asked one would wait.
+func TestOpenNow(t *testing.T) {
+	t.Parallel()
+	r := newSecureRig(t, security.Required, fmt.Sprintf("%d=a", os.Geteuid()))
+	unknown := ticketOf("a/f", "v1", 1000)
+	unknown.MountID = nestedMount + 1
+	for name, tc := range map[string]struct {
+		pass   []byte
+		ticket *block.Ticket
+		want   bool
+	}{
+		"allowed":          {r.pass("/a"), ticketOf("a/f", "v1", 1000), true},
+		"forbidden":        {r.pass("/b"), ticketOf("a/f", "v1", 1000), false},
+		"hidden":           {r.pass("/a"), ticketOf("a/in/ner/f", "v1", 1000), false},
+		"an unknown mount": {r.pass("/a"), unknown, false},
+		"a local user":     {nil, ticketOf("a/f", "v1", 1000), false},
+	} {
+		guest, err := r.w.Greet(blockio.Peer{Local: true, UID: os.Geteuid()}, tc.pass)
+		must.OK(t, err)
+		f, until := r.w.OpenNow(t.Context(), guest, tc.ticket)
+		if (f != nil) != tc.want || tc.want && until.IsZero() {
+			t.Errorf("%s: opened %v, until %v", name, f != nil, until)
+		}
+	}
+	if log, _ := os.ReadFile(r.audit); len(log) > 0 {
+		t.Errorf("Judge will log these again: %s", log)
+	}
 }

@@ -41,6 +41,21 @@ func (w *Worker) Open(ctx context.Context, t *block.Ticket) (blockio.File, error
 	return w.open(t), nil
 }
 
+// OpenNow implements blockio.PromptHandler. Whatever would have to ask a master fails, and is left to Judge and Open.
+func (w *Worker) OpenNow(ctx context.Context, guest blockio.Guest, t *block.Ticket) (_ blockio.File, until time.Time) {
+	g, ok := guest.(*principal)
+	if !ok || g.token.Load() == nil && w.deps.Security.Required() { // local users' rights are renewed whatever the context
+		return nil, until
+	}
+	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	cancel()
+	until, _, err := g.judge(ctx, "open_read", t)
+	if err != nil || w.checkTicket(ctx, t) != nil {
+		return nil, until
+	}
+	return w.open(t), until
+}
+
 // open is Open for a ticket that has been checked.
 func (w *Worker) open(t *block.Ticket) *openFile {
 	return &openFile{w: w, t: t, readers: w.ahead.Open(t.FileID, t.Geometry())}
@@ -203,19 +218,18 @@ func (f *openFile) SendNow(ctx context.Context, req blockio.ReadRequest, to bloc
 		return false, nil
 	}
 	e := req.Extent
-	h, err := f.w.tier.Acquire(tier.FileOf(f.t), e)
-	if err != nil {
-		return false, nil // Read will meet it again
+	h, file := f.w.tier.AcquireNow(tier.FileOf(f.t), e)
+	if h == nil {
+		return false, nil
 	}
 	defer h.Release()
-	file, base, ok := h.SectionNow(e.Offset, e.Length)
-	if !ok {
-		return false, nil
+	if !req.Local && req.Priority == blockio.PriorityRead {
+		f.w.sem.NoteReader()
 	}
 	r := reader{w: f.w, t: f.t, geo: f.t.Geometry(), to: to}
 	first, end := r.geo.PageRange(e)
 	f.hit(ctx, req, end-first)
-	return true, r.sendFile(h, first, end, file, base, e.Length)
+	return true, r.sendFile(h, first, end, file, e.Offset, e.Length)
 }
 
 // hit counts a read of pages that were all there, and starts to fetch what a

@@ -31,7 +31,10 @@ type Handle struct {
 // not. It creates nothing on the disk.
 //
 // Errors: Invalid if f is no possible file, Unavailable after Close.
-func (s *Store) Acquire(f File, e block.Extent) (*Handle, error) {
+func (s *Store) Acquire(f File, e block.Extent) (*Handle, error) { return s.acquire(f, e, true) }
+
+// acquire is Acquire that counts a use of present pages only if asked to.
+func (s *Store) acquire(f File, e block.Extent, count bool) (*Handle, error) {
 	if err := f.validate(); err != nil {
 		return nil, errs.E(errs.Invalid, "acquire", f.Path, err)
 	}
@@ -44,16 +47,22 @@ func (s *Store) Acquire(f File, e block.Extent) (*Handle, error) {
 	first, end := f.Geometry().PageRange(e)
 	p := s.lockPart(f)
 	h := &Handle{s: s, p: p, first: first, end: end, replica: f.Replica, optional: f.Replica && f.Optional}
-	hit := p.pin(first, end)
-	if d := s.dirOf(p); hit && d != nil {
-		p.each(first, end, d.touch)
-		// One byte stands for all: whoever reads the whole file reads it once.
-		if d.slow && e.Offset == 0 && first < end {
-			s.moves.hit(p, 1)
-		}
+	if hit := p.pin(first, end); hit && count {
+		h.countUse(e)
 	}
 	p.mu.Unlock()
 	return h, nil
+}
+
+// countUse counts a read of e, for eviction and promotion. p.mu is held.
+func (h *Handle) countUse(e block.Extent) {
+	if d := h.s.dirOf(h.p); d != nil {
+		h.p.each(h.first, h.end, d.touch)
+		// One byte stands for all: whoever reads the whole file reads it once.
+		if d.slow && e.Offset == 0 && h.first < h.end {
+			h.s.moves.hit(h.p, 1)
+		}
+	}
 }
 
 // pin keeps the units of pages [first, end) and the part. It reports whether

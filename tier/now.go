@@ -35,9 +35,32 @@ func (s *Store) ReadNow(f File, b []byte, off int64) (crc uint32, ok bool) {
 	return u.crcOf(page), true
 }
 
-// SectionNow is a non-blocking Section. It succeeds only if the pages are verified, the file is
+// AcquireNow is Acquire and a non-blocking Section of e, which is at the same offset of the file that it
+// returns. If the handle is nil, no use was counted, and the caller falls back on Acquire.
+func (s *Store) AcquireNow(f File, e block.Extent) (*Handle, *os.File) {
+	if s.lookup(f.ID) == nil { // the first handle of a file decides whether it is a replica
+		return nil, nil
+	}
+	h, err := s.acquire(f, e, false)
+	if err != nil {
+		return nil, nil
+	}
+	file, _, ok := h.sectionNow(e.Offset, e.Length)
+	if !ok {
+		h.Release()
+		return nil, nil
+	}
+	h.p.mu.Lock()
+	defer h.p.mu.Unlock()
+	if !h.p.has(partDead) {
+		h.countUse(e)
+	}
+	return h, file
+}
+
+// sectionNow is a non-blocking Section. It succeeds only if the pages are verified, the file is
 // open, and the kernel has the range in the page cache or is reading it already.
-func (h *Handle) SectionNow(off, n int64) (f *os.File, base int64, ok bool) {
+func (h *Handle) sectionNow(off, n int64) (f *os.File, base int64, ok bool) {
 	e := block.Extent{Offset: off, Length: n}
 	file := h.openNow(e)
 	if file == nil || !vfs.Cached(file.File, off, n) {

@@ -168,7 +168,7 @@ func TestSectionNow(t *testing.T) {
 				tc.spoil(t, s, s.lookup(f.ID))
 			}
 			h := acquire(t, s, f, f.Geometry().Whole())
-			file, base, ok := h.SectionNow(tc.e.Offset, tc.e.Length)
+			file, base, ok := h.sectionNow(tc.e.Offset, tc.e.Length)
 			if ok != tc.want {
 				t.Fatalf("%v, want %v", ok, tc.want)
 			}
@@ -186,8 +186,36 @@ func TestSectionNow(t *testing.T) {
 	fill(t, s, f)
 	h := acquire(t, s, f, f.Geometry().Whole())
 	h.VerifyAlways()
-	if _, _, ok := h.SectionNow(0, page); ok {
+	if _, _, ok := h.sectionNow(0, page); ok {
 		t.Error("it is sent, though all reads are to be checked")
+	}
+}
+
+// A read that AcquireNow leaves to Acquire must not count twice.
+func TestAcquireNowCountsOnlyWhatItServes(t *testing.T) {
+	testenv.Require(t, testenv.PageCache)
+	testmode.Alone(t)
+	s := twoTiers(t, t.TempDir(), func(o *Options, _ *Config) {
+		o.FS, o.Moves = testOptions().FS, DefaultMoves()
+		o.Moves.PromoteHits = 1
+	})
+	f := testFile("f", "1", page)
+	served := func(e block.Extent) bool {
+		h, _ := s.AcquireNow(f, e)
+		if h != nil {
+			h.Release()
+		}
+		return h != nil
+	}
+	if served(f.Geometry().Whole()) {
+		t.Fatal("a file that is not cached is served")
+	}
+	fillIn(t, s, "ssd", f)
+	if served(block.Extent{Length: page + 1}) || promoteQueued(t, s) != 0 {
+		t.Fatal("a read beyond the end was served, or has counted")
+	}
+	if ok, n := served(f.Geometry().Whole()), promoteQueued(t, s); !ok || n != 1 {
+		t.Fatalf("served: %v, and %d files are promoted", ok, n)
 	}
 }
 
@@ -196,7 +224,7 @@ func TestSectionNowOfCutFolios(t *testing.T) {
 	sh := shape{testFileBlocks("cut", "1", wholeLimit+page, largestFolio/2), block.Extent{Length: page}}
 	s := storeOf(t, t.TempDir(), sh)
 	h := acquire(t, s, sh.f, sh.e)
-	if _, _, ok := h.SectionNow(0, page); ok {
+	if _, _, ok := h.sectionNow(0, page); ok {
 		t.Error("a part of which folios may be cut is sent from its file")
 	}
 }

@@ -71,7 +71,7 @@ func TestUnencryptedCalls(t *testing.T) {
 	says(t, cfg.Validate(), `security.unencrypted_networks: "10.0.0.5": want a network such as`)
 }
 
-// What WriteNow could not send to a full socket arrives with the next Write, in order.
+// What WriteMore holds back, and what WriteNow could not send to a full socket, arrives with the next Write, in order.
 func TestWithoutWaiting(t *testing.T) {
 	through := securitytest.New(t).Transport(security.Master, "m")
 	near, far := sockets(t)
@@ -91,7 +91,14 @@ func TestWithoutWaiting(t *testing.T) {
 			t.Errorf("before anything was sent: %d, %v", n, err)
 		}
 	})
-	var want, rest []byte
+	_, err = client.(*security.TLSConn).WriteMore(net.Buffers{[]byte("held")})
+	must.OK(t, err)
+	on(server, func(c *security.TLSConn, fd uintptr) {
+		if n, err := c.ReadNow(fd, make([]byte, 1)); !errors.Is(err, syscall.EAGAIN) {
+			t.Errorf("before the write that follows WriteMore: %d, %v", n, err)
+		}
+	})
+	want, rest := []byte("held"), []byte(nil)
 	for i, sent := 0, true; sent; i++ {
 		p := bytes.Repeat([]byte{byte(i)}, 10_000)
 		want = append(want, p...)

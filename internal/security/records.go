@@ -127,11 +127,13 @@ func (c *recordConn) gather() {
 	c.writers++
 }
 
-func (c *recordConn) flush() error {
+// flush ends a gather. With more, it leaves the records to the next one.
+func (c *recordConn) flush(more bool) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.writers--
-	c.send()
+	if c.writers--; !more {
+		c.send()
+	}
 	return c.err
 }
 

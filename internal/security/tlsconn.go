@@ -33,13 +33,18 @@ func (c *TLSConn) Write(p []byte) (int, error) {
 }
 
 // WriteBuffers is Write for several pieces, whose records leave together.
-func (c *TLSConn) WriteBuffers(pieces net.Buffers) (n int64, err error) {
+func (c *TLSConn) WriteBuffers(pieces net.Buffers) (int64, error) { return c.write(pieces, false) }
+
+// WriteMore is WriteBuffers whose last records wait for the next write, as with MSG_MORE.
+func (c *TLSConn) WriteMore(pieces net.Buffers) (int64, error) { return c.write(pieces, true) }
+
+func (c *TLSConn) write(pieces net.Buffers, more bool) (n int64, err error) {
 	c.below.gather()
 	for i := 0; i < len(pieces) && err == nil; i++ {
 		_, err = c.Conn.Write(pieces[i])
 		n += int64(len(pieces[i]))
 	}
-	if err = cmp.Or(c.below.flush(), err); err != nil {
+	if err = cmp.Or(c.below.flush(more), err); err != nil {
 		return 0, err
 	}
 	return n, nil

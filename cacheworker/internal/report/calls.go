@@ -24,6 +24,9 @@ const leaderPause = 100 * time.Millisecond
 // Refresh sends a heartbeat to every master at once, to learn what is new. It returns nil as soon
 // as found is true after an answer, or if a majority has answered.
 func (m *Masters) Refresh(ctx context.Context, found func() bool) error {
+	if err := ctx.Err(); err != nil { // such callers must not fill the queues
+		return err
+	}
 	ctx, cancel := context.WithTimeout(ctx, m.cfg.Timeout)
 	defer cancel()
 	links := m.links()
