@@ -165,15 +165,13 @@ func (e *Error) Is(target error) bool {
 // Errors of the context and io/fs packages have their kinds; a nil error and
 // any other have Unknown.
 func KindOf(err error) Kind {
-	var e *Error
-	var k Kind
-	switch {
-	case err == nil:
-		return Unknown
-	case errors.As(err, &e):
+	if e, ok := errors.AsType[*Error](err); ok {
 		return e.Kind
-	case errors.As(err, &k):
+	}
+	if k, ok := errors.AsType[Kind](err); ok {
 		return k
+	}
+	switch {
 	case errors.Is(err, context.Canceled):
 		return Canceled
 	case errors.Is(err, context.DeadlineExceeded):

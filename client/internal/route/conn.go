@@ -17,7 +17,7 @@ const (
 	// idleTicketBytes bounds the tickets of the idle handles of a connection.
 	idleTicketBytes = 4 << 20
 	ticketOverhead  = 128 // bytes of a ticket besides its strings
-	// smallFile is the longest file that is opened and read with one request.
+	// smallFile is the longest file whose first read always travels with the request that opens it.
 	smallFile = 1 << 20
 )
 
@@ -65,9 +65,10 @@ type handle struct {
 	bytes  int       // of the ticket, about
 	opened chan struct{}
 
-	// id and err are written before opened is closed.
-	id  uint32
-	err error
+	// These are written before opened is closed.
+	id       uint32
+	err      error
+	partRead bool // a read of a long file went with the request
 
 	// Guarded by dataConn.mu.
 	users    int
@@ -106,7 +107,7 @@ func (c *dataConn) readInPlace(ctx context.Context, t *block.Ticket, r *Piece, o
 	return c.ReadInPlace(ctx, h.id, r.Buf, r.Offset, r.Mark, o)
 }
 
-// firstRead is a read that travels with the request that opens a small file.
+// firstRead is a read that may travel with the request that opens its file.
 type firstRead struct {
 	p    []byte
 	off  int64
@@ -114,9 +115,15 @@ type firstRead struct {
 	done bool
 }
 
-// open registers the ticket's file, with its first read where there is one.
+// goesAlong reports whether there is a read to do so. Other reads wait for the open, so that of a long file does
+// only if none is likely beside it: it is of the whole file, or of the one byte by which a mount checks the version.
+func (r *firstRead) goesAlong(t *block.Ticket) bool {
+	return r != nil && (t.Length <= smallFile || int64(len(r.p)) == t.Length || len(r.p) == 1)
+}
+
+// open registers the ticket's file, with its first read if that goes along.
 func (c *dataConn) open(ctx context.Context, t *block.Ticket, first *firstRead) (uint32, error) {
-	if first != nil && t.Length <= smallFile {
+	if first.goesAlong(t) {
 		id, err := c.OpenRead(ctx, t, first.p, first.off, first.o)
 		first.done = err == nil
 		return id, err
@@ -131,6 +138,7 @@ func (c *dataConn) acquire(ctx context.Context, t *block.Ticket, first *firstRea
 		h, mine := c.find(t)
 		if mine {
 			h.id, h.err = c.open(ctx, t, first)
+			h.partRead = first.goesAlong(t) && t.Length > smallFile
 			close(h.opened)
 		} else {
 			select {
@@ -144,9 +152,9 @@ func (c *dataConn) acquire(ctx context.Context, t *block.Ticket, first *firstRea
 			return h, nil
 		}
 		c.release(h)
-		// The reader that opened the file for us gave up, or had an older access token.
+		// The reader that opened the file for us gave up, failed at bytes that we do not need, or had an older access token.
 		kind := errs.KindOf(h.err)
-		if !mine && ctx.Err() == nil && (kind == errs.Canceled || kind == errs.Timeout || kind == errs.Permission && c.sent.last.Load() != nil) {
+		if !mine && ctx.Err() == nil && (kind == errs.Canceled || kind == errs.Timeout || h.partRead || kind == errs.Permission && c.sent.last.Load() != nil) {
 			continue
 		}
 		return nil, h.err

@@ -38,23 +38,25 @@ func (w *countedWire) ReadAt(_ context.Context, _ uint32, p []byte, _ int64, _ b
 
 func (w *countedWire) CloseHandle(uint32) { w.did = append(w.did, "close") }
 
-// The first read of a small file registers it in the same round trip.
+// The first read of a small file, or of a whole one, registers it in the same round trip.
 func TestFirstRead(t *testing.T) {
 	for name, tt := range map[string]struct {
-		length   int64
-		openRead error
-		want     []string
+		length, read int64
+		openRead     error
+		want         []string
 	}{
-		"small":                    {smallFile, nil, []string{"open and read", "read"}},
-		"large":                    {smallFile + 1, nil, []string{"open", "read", "read"}},
-		"a worker that fails once": {1000, errs.Unavailable, []string{"open and read", "open and read"}},
+		"small":                    {smallFile, 10, nil, []string{"open and read", "read"}},
+		"large":                    {smallFile + 1, 10, nil, []string{"open", "read", "read"}},
+		"large, whole":             {PieceSize, PieceSize, nil, []string{"open and read", "read"}},
+		"large, one byte":          {1 << 40, 1, nil, []string{"open and read", "read"}},
+		"a worker that fails once": {1000, 10, errs.Unavailable, []string{"open and read", "open and read"}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			w := &countedWire{openRead: tt.openRead}
 			c := newDataConn(w, 1)
 			tk := &block.Ticket{FileID: block.FileID{1}, Length: tt.length}
 			for range 2 {
-				err := c.readAt(t.Context(), tk, make([]byte, 10), 0, blockio.ReadOptions{})
+				err := c.readAt(t.Context(), tk, make([]byte, tt.read), 0, blockio.ReadOptions{})
 				if errors.Is(tt.openRead, errs.Unavailable) != (err != nil) {
 					t.Fatal(err)
 				}

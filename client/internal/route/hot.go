@@ -42,7 +42,7 @@ func (m *membership) servers(k block.Key, length int64) int {
 // else a random one, which balances the readers. If that is not the owner, it keeps a
 // replica. Nothing is moved if the owner, through which a replica is filled, is not first.
 func (m *membership) spread(list []member, k block.Key, length int64, tripped func(block.WorkerID) bool) []member {
-	order := m.placement.Owners(k, length, m.servers(k, length))
+	order := m.best(k, length, m.servers(k, length))
 	if len(order) < 2 || len(list) == 0 || list[0].id != order[0] {
 		return list
 	}

@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"millrace/api"
@@ -47,7 +48,7 @@ func (w *member) rank(tripped func(block.WorkerID) bool) int {
 	return r
 }
 
-// membership is one version of the list of workers. It is immutable.
+// membership is one version of the list of workers. It is immutable, but for its cache.
 type membership struct {
 	clusterID string
 	placement block.Placement
@@ -58,6 +59,27 @@ type membership struct {
 	hosts                 map[string]bool // the boot IDs of the members
 	leastWeight           uint64          // in the placement
 	anyHere, anyElsewhere bool            // where there are workers
+
+	// rankings are those of the latest units. One read needs its own several times, and each costs a hash of every worker.
+	rankings [256]atomic.Pointer[ranking]
+}
+
+// ranking has all owners of a unit of placement, the best first.
+type ranking struct {
+	unit block.Key
+	ids  []block.WorkerID
+}
+
+// best is block.Placement.Owners, whose result must not be changed.
+func (m *membership) best(k block.Key, length int64, n int) []block.WorkerID {
+	unit := m.placement.Unit(k, length)
+	place := &m.rankings[unit.File[len(unit.File)-1]^byte(unit.Index)]
+	r := place.Load()
+	if r == nil || r.unit != unit {
+		r = &ranking{unit, m.placement.Owners(k, length, len(m.placement.Workers))}
+		place.Store(r)
+	}
+	return slices.Clip(r.ids[:min(n, len(r.ids))])
 }
 
 func membershipOf(m *api.Membership) *membership {
@@ -109,7 +131,7 @@ func (m *membership) find(local func(*member) bool) {
 // the file comes before them all.
 func (m *membership) owners(k block.Key, length int64, n int, tripped func(block.WorkerID) bool, keep bool) []member {
 	list := make([]member, 0, n+1)
-	for _, id := range m.placement.Owners(k, length, n) {
+	for _, id := range m.best(k, length, n) {
 		if w, ok := m.members[id]; ok {
 			list = append(list, w)
 		}

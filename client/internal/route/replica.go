@@ -75,13 +75,13 @@ func (m *membership) withKeeper(owners []member, k block.Key, length int64, trip
 		return owners
 	}
 	whole := m.placement.PlacesWhole(length)
-	for i, id := range m.placement.Owners(block.Key{File: k.File}, length, len(m.placement.Workers)) {
+	for i, id := range m.best(block.Key{File: k.File}, length, len(m.placement.Workers)) {
 		switch w := m.members[id]; {
 		case !w.here:
 		case whole && i == 0:
 			return owners
 		case w.rank(tripped) == 0:
-			w.optional, w.replica = true, whole || m.placement.Owners(k, length, 1)[0] != id
+			w.optional, w.replica = true, whole || m.best(k, length, 1)[0] != id
 			return slices.Insert(slices.DeleteFunc(owners, func(o member) bool { return o.id == id }), 0, w)
 		}
 	}
@@ -95,6 +95,6 @@ func (v *hedgedRead) isPatient(m *membership) bool {
 	if f.size < bulkSize || !m.anyElsewhere || !m.anyHere || !f.mayKeepReplica(m) || time.Since(v.began) >= keeperPatience {
 		return false
 	}
-	needed := append(m.placement.Owners(v.key, f.size, 1), v.from.id)
+	needed := append(m.best(v.key, f.size, 1), v.from.id)
 	return !slices.ContainsFunc(needed, func(id block.WorkerID) bool { return !f.router.expected(m, id) || f.router.workers.silent(id) })
 }
