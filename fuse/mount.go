@@ -118,12 +118,13 @@ func (m *Mount) run(ctx context.Context) error {
 	}
 	defer unregister()
 
-	defer makeReadersRoom()()
+	defer addProcs(moreReaders)()
 	raw, serve := m.admit(advertising{observed, m.dataDir}, fs, stop)
 	server, err := connect(ctx, raw, fs)
 	if err != nil {
 		return err
 	}
+	defer addProcs(besideReaders)()
 	kernel.Prefault(server)
 	fs.start(kernel.Conn{Server: m.backer(server), Capabilities: server.KernelSettings().Flags64()}, m.cfg.Passthrough != PassthroughOff && !m.cfg.NoOpen)
 	if c, ok := m.client.(Noticer); ok {

@@ -5,16 +5,18 @@ import (
 	"sync"
 )
 
-// deviceReaders is how many goroutines wait for the kernel's requests: each of
-// them has a thread that blocks in read(2), and a buffer of kernel.MaxRead, of
-// which it touches what requests are long.
-const deviceReaders = 8
+const (
+	// moreReaders is how many goroutines wait for the kernel's requests, beyond one for each processor. Each
+	// has a thread that blocks in read(2), and a buffer of kernel.MaxRead, of which it touches what requests are long.
+	moreReaders = 5
+	// besideReaders is how many others can run while all of those wait, such as the ones that receive from workers.
+	besideReaders = 3
+)
 
 // settingProcs is held while GOMAXPROCS is changed.
 var settingProcs sync.Mutex //nolint:gochecknoglobals // what it guards is the process's
 
-// makeReadersRoom lets the runtime run deviceReaders threads more than it did,
-// until giveBack is called, for two reasons.
+// addProcs lets the runtime run n threads more than it did, until giveBack is called, for two reasons.
 //
 // A thread that blocks in read(2) keeps its share of GOMAXPROCS until the
 // runtime's monitor notices and takes it away. With no more shares than
@@ -24,12 +26,12 @@ var settingProcs sync.Mutex //nolint:gochecknoglobals // what it guards is the p
 // And go-fuse keeps as many readers as GOMAXPROCS says when the mount begins.
 // With more requests under way it starts a reader for nearly each of them, and
 // ends it behind its answer; with every one a stack grows from nothing.
-func makeReadersRoom() (giveBack func()) {
+func addProcs(n int) (giveBack func()) {
 	add := func(n int) {
 		settingProcs.Lock()
 		defer settingProcs.Unlock()
 		runtime.GOMAXPROCS(runtime.GOMAXPROCS(0) + n)
 	}
-	add(deviceReaders)
-	return func() { add(-deviceReaders) }
+	add(n)
+	return func() { add(-n) }
 }

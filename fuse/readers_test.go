@@ -11,8 +11,8 @@ import (
 func TestReadersHaveRoom(t *testing.T) {
 	before := runtime.GOMAXPROCS(0)
 	a, b := start(t, newFake(time.Hour), ""), start(t, newFake(time.Hour), "")
-	if n := runtime.GOMAXPROCS(0); n != before+2*deviceReaders {
-		t.Errorf("%d threads may run, want %d", n, before+2*deviceReaders)
+	if n := runtime.GOMAXPROCS(0); n != before+2*(moreReaders+besideReaders) {
+		t.Errorf("%d threads may run, want %d", n, before+2*(moreReaders+besideReaders))
 	}
 	for _, m := range []*mounted{a, b} {
 		m.stop()

@@ -12,6 +12,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"millrace/fuse/internal/optrace"
@@ -31,6 +32,7 @@ import (
 // that none needs a goroutine of its own.
 type Requests struct {
 	Life    context.Context //nolint:containedctx // of the mount; its end is the end of every request
+	values  context.Context //nolint:containedctx // Life without its end, which Run passes on to the active requests
 	Workers sync.WaitGroup
 	Gate    Gate
 	wake    chan struct{}
@@ -50,7 +52,7 @@ const abandonedLooks = 1000
 // NewRequests returns the requests of a mount that lives as long as ctx. Run
 // must be called once, and returns when ctx has ended.
 func NewRequests(ctx context.Context) *Requests {
-	return &Requests{Life: ctx, wake: make(chan struct{}, 1), active: make(map[*Request]struct{})}
+	return &Requests{Life: ctx, values: context.WithoutCancel(ctx), wake: make(chan struct{}, 1), active: make(map[*Request]struct{})}
 }
 
 // Begin makes a context of its own for what outlives a request.
@@ -72,14 +74,16 @@ func (r *Requests) FollowUp(f func()) {
 
 // Context returns the context of a request, whose End must be called.
 func (r *Requests) Context(interrupt <-chan struct{}, pid uint32) *Request {
-	ctx, cancel := context.WithCancel(r.Life)
+	ctx, cancel := context.WithCancel(r.values)
 	if span := r.Spans.Of(interrupt); span != nil {
 		ctx = tracing.With(ctx, span)
 	}
 	q := &Request{Context: ctx, cancel: cancel, of: r, interrupt: interrupt, pid: pid}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.active[q] = struct{}{}
+	if r.active[q] = struct{}{}; r.Life.Err() != nil {
+		cancel()
+	}
 	if !r.watching {
 		r.watching = true
 		r.wake <- struct{}{} // has room: it is received before watching ends
@@ -95,6 +99,11 @@ func (r *Requests) Run() {
 	for {
 		select {
 		case <-r.Life.Done():
+			r.mu.Lock()
+			for q := range r.active {
+				q.cancel()
+			}
+			r.mu.Unlock()
 			return
 		case <-r.wake:
 			ticker.Reset(WatchInterval)
@@ -106,7 +115,7 @@ func (r *Requests) Run() {
 	}
 }
 
-// look cancels the requests of processes that were killed. It reports false when there are
+// look cancels the requests that are overdue, or of processes that were killed. It reports false when there are
 // no requests.
 func (r *Requests) look() bool {
 	r.mu.Lock()
@@ -114,7 +123,7 @@ func (r *Requests) look() bool {
 	r.watching = len(active) > 0
 	r.mu.Unlock()
 	for _, q := range active {
-		if q.looks++; IsKilled(q.interrupt, q.pid) || q.looks%abandonedLooks == 0 && doomed(q.pid) {
+		if q.looks++; q.isOverdue() || IsKilled(q.interrupt, q.pid) || q.looks%abandonedLooks == 0 && doomed(q.pid) {
 			q.cancel()
 		}
 	}
@@ -130,6 +139,22 @@ type Request struct {
 	interrupt <-chan struct{} // closed by the kernel's INTERRUPT
 	pid       uint32
 	looks     int
+	due       atomic.Pointer[time.Time]
+}
+
+// CancelAfter has the request canceled if it takes d from now on; 0 takes that back. It needs no timer, and is
+// late by up to WatchInterval.
+func (q *Request) CancelAfter(d time.Duration) {
+	if d == 0 {
+		q.due.Store(nil)
+	} else {
+		q.due.Store(new(time.Now().Add(d)))
+	}
+}
+
+func (q *Request) isOverdue() bool {
+	due := q.due.Load()
+	return due != nil && !time.Now().Before(*due)
 }
 
 // End says that the request is over.

@@ -1,9 +1,35 @@
 package kernel
 
 import (
+	"context"
 	"strings"
 	"testing"
+	"testing/synctest"
+	"time"
 )
+
+func TestRequestsEndWhenOverdueAndWithTheMount(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		life, unmount := context.WithCancel(t.Context())
+		r := NewRequests(life)
+		go r.Run()
+		overdue, spared := r.Context(nil, 0), r.Context(nil, 0)
+		overdue.CancelAfter(time.Second)
+		spared.CancelAfter(time.Second)
+		spared.CancelAfter(0)
+		began := time.Now()
+		<-overdue.Done()
+		synctest.Wait()
+		if took := time.Since(began); took < time.Second || took > time.Second+WatchInterval || spared.Err() != nil {
+			t.Errorf("canceled after %v, and the other: %v", took, spared.Err())
+		}
+		unmount()
+		synctest.Wait()
+		if late := r.Context(nil, 0); spared.Err() == nil || late.Err() == nil {
+			t.Errorf("after the mount's end: %v, and a new one: %v", spared.Err(), late.Err())
+		}
+	})
+}
 
 func TestStatusDoomed(t *testing.T) {
 	for text, want := range map[string]bool{

@@ -30,8 +30,8 @@ type SavedHandle struct {
 // Save returns the state of the handle with that ID.
 func (h *Handle) Save(id uint64, c Carrier) SavedHandle {
 	s := h.describe(id)
-	if s.File = c.AddFile(h.File); h.head.bytes != nil {
-		s.Head = *h.head.bytes
+	if s.File = c.AddFile(h.File); h.head.buf != nil {
+		s.Head = h.head.buf.bytes
 	}
 	return s
 }
@@ -44,9 +44,9 @@ func (h *Handle) describe(id uint64) SavedHandle {
 func (t *Table) Restore(h *Handle, s SavedHandle, c Carrier) {
 	h.Opener = s.Opener
 	h.File, h.Size, h.Writes, h.Flushes, h.EmptiedBy = c.File(s.File), s.Size, s.Writes, s.Flushes, s.EmptiedBy
-	if len(s.Head) > 0 {
-		h.head.bytes, h.head.pool = t.heads.get(int64(len(s.Head))), &t.heads
-		copy(*h.head.bytes, s.Head)
+	if s.Size > 0 && int64(len(s.Head)) == s.Size {
+		h.head.buf = t.heads.get(s.Size)
+		copy(h.head.buf.bytes, s.Head)
 	}
 	t.Put(s.ID, h)
 	t.record(h, s.ID, s.Request)

@@ -25,7 +25,9 @@ func (t *Table) Read(cancel <-chan struct{}, in *gofuse.ReadIn, buf []byte, h *H
 	if want <= 0 {
 		return gofuse.ReadResultData(nil), gofuse.OK
 	}
-	if res := t.replies.ofHead(&h.head, buf[:want], off); res != nil {
+	if b := t.fromHead(cancel, in, h, want); b != nil {
+		res := t.replies.of(b.bytes[off : off+want])
+		res.head = b
 		t.req.Spans.Of(cancel).Note(tracing.Buffer)
 		t.metrics.readBytes.Add(float64(want))
 		return res, gofuse.OK

@@ -22,7 +22,7 @@ type replies struct {
 type dataReply struct {
 	of   *replies
 	data [1][]byte
-	head head // that has data, if any
+	head *headBuffer // that has data, if any
 }
 
 func (r *replies) of(data []byte) *dataReply {
@@ -32,20 +32,6 @@ func (r *replies) of(data []byte) *dataReply {
 	}
 	p.data[0] = data
 	return p
-}
-
-// ofHead answers a READ into buf from a head, without a copy if it is the last one. It returns nil
-// if the head lacks the bytes.
-func (r *replies) ofHead(h *head, buf []byte, off int64) *dataReply {
-	if b := h.take(off + int64(len(buf))); b != nil {
-		p := r.of((*b)[off:])
-		p.head.bytes, p.head.pool = b, h.pool
-		return p
-	}
-	if h.read(buf, off) {
-		return r.of(buf)
-	}
-	return nil
 }
 
 // Bytes implements gofuse.ReadResult.
@@ -59,8 +45,8 @@ func (p *dataReply) Slices() ([][]byte, gofuse.Status) { return p.data[:], gofus
 
 // Done implements gofuse.ReadResult.
 func (p *dataReply) Done() {
-	p.data[0] = nil
-	p.head.drop()
+	p.head.release()
+	p.data[0], p.head = nil, nil
 	p.of.data.Put(p)
 }
 

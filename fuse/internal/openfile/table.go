@@ -32,6 +32,8 @@ type Table struct {
 	metrics  *metrics
 	heads    headPool
 	replies  replies
+
+	wholeReaders wholeReaders
 }
 
 // NewTable returns an empty table with passthrough off.
@@ -91,7 +93,7 @@ func (t *Table) Matching(match func(*Handle) bool) iter.Seq[*Handle] {
 
 // CloseFile lets go of what a handle has opened to read.
 func (t *Table) CloseFile(h *Handle) {
-	if h.head.drop(); h.File == nil {
+	if t.dropHead(h); h.File == nil {
 		return
 	}
 	if err := h.File.Close(); err != nil {

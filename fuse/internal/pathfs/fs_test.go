@@ -64,10 +64,10 @@ func (f *rig) open(node uint64, flags int) (gofuse.OpenOut, gofuse.Status) {
 	return out, st
 }
 
-// dropHead makes an open file forget what was read when it was opened, by reading its end.
+// dropHead makes an open file forget what was read when it was opened, by reading all of it.
 func (f *rig) dropHead(o gofuse.OpenOut) {
 	h, _ := f.Files.Get(o.Fh)
-	res, _ := f.raw.Read(nil, &gofuse.ReadIn{Fh: o.Fh, Offset: uint64(h.Size - 1), Size: 1}, make([]byte, 1))
+	res, _ := f.raw.Read(nil, &gofuse.ReadIn{Fh: o.Fh, Size: uint32(h.Size)}, make([]byte, h.Size))
 	res.Done()
 }
 

@@ -61,7 +61,7 @@ const openTries = 32
 // the path up again. A thread that comes back with the same node, since it was not opened by
 // its name (a file that is bind-mounted by itself, a descriptor in /proc) or is
 // held by an overlay, is served with it.
-func (f *FS) openNode(ctx context.Context, n *node, pid uint32, noatime bool) (*openFile, openfile.Reason, gofuse.Status) {
+func (f *FS) openNode(ctx *kernel.Request, n *node, pid uint32, noatime bool) (*openFile, openfile.Reason, gofuse.Status) {
 	back := false
 	for range openTries {
 		e, asked, status := f.present(ctx, n.path())
@@ -89,7 +89,7 @@ func (f *FS) openNode(ctx context.Context, n *node, pid uint32, noatime bool) (*
 			f.opens.oust(n, e, asked)
 		}
 		f.opens.tellMoved(n, 0)
-		o, why, err := f.openVersion(ctx, n, e)
+		o, why, err := f.openVersion(ctx, n, e, pid)
 		switch {
 		case errs.KindOf(err) == errs.Stale:
 			f.Entries.Drop(n.path()) // the masters know better by now
@@ -112,7 +112,7 @@ func (f *FS) cameBack(ctx context.Context, known *bool, n *node, pid uint32, noa
 
 // openVersion opens a node at the version of e. It returns nil if the node shows
 // another one by now, and errs.Stale if that version cannot be had any more.
-func (f *FS) openVersion(ctx context.Context, n *node, e *client.Entry) (*openFile, openfile.Reason, error) {
+func (f *FS) openVersion(ctx *kernel.Request, n *node, e *client.Entry, pid uint32) (*openFile, openfile.Reason, error) {
 	file, err := f.OpenEntry(ctx, e)
 	if err != nil {
 		return nil, "", err
@@ -129,7 +129,9 @@ func (f *FS) openVersion(ctx context.Context, n *node, e *client.Entry) (*openFi
 	if why == openfile.NotCached || why == openfile.NoDescriptor {
 		f.Files.NotLocal(&o.Handle)
 	}
-	if o.Size > 0 && !n.tried.Load() {
+	if o.Opener = pid; n.tried.Load() {
+		f.Files.DeferHead(&o.Handle)
+	} else if o.Size > 0 {
 		readable, err := f.Files.ReadHead(ctx, &o.Handle)
 		if err != nil {
 			o.Release()
