@@ -135,6 +135,7 @@ func RunMount(ctx context.Context, s *Settings, d Deps, p MountPlan) error {
 	if err != nil {
 		return err
 	}
+	relaxTimers()
 	if checks := d.Process.Checking() != 0; checks || p.TakeOver && n.resources.mount() == nil {
 		if err := n.findRoot(ctx, p.Root); err != nil {
 			return err

@@ -60,6 +60,7 @@ func RunWorker(ctx context.Context, s *Settings, d Deps) error {
 	if err != nil {
 		return err
 	}
+	relaxWorker(d.Environ)
 	dir = s.Worker.DataDir
 	if err := n.lock(dir, "--data-dir or worker.data_dir"); err != nil {
 		return n.fail(ctx, err)
