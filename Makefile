@@ -246,8 +246,8 @@ bench-cluster: $(BENCH) ## reading across hosts, in each layout (BENCH_FLAGS='-o
 bench-remote: $(BENCH) ## data that is cached on other hosts beside a bare mount, without TLS and with it (BENCH_FLAGS='-only 2.8MB')
 	exec bin/bench -suite remote -json bench/out/remote.json $(BENCH_FLAGS)
 
-bench-training: $(BENCH) ## a PyTorch loader's accelerator utilization, and loading safetensors, on four hosts
-	exec bin/bench -suite training -json bench/out/training.json $(BENCH_FLAGS)
+bench-training: $(BENCH) ## a PyTorch loader's accelerator utilization, read_many, and loading safetensors, on four hosts
+	PYTHONPATH=sdk/python/src exec bin/bench -suite training -json bench/out/training.json $(BENCH_FLAGS)
 
 bench-far: $(BENCH) ## a distant bucket and empty caches (BENCH_FLAGS='-only cat,tar -runs 1 OLD NEW')
 	exec bin/bench -suite far -json bench/out/far.json $(BENCH_FLAGS)

@@ -63,7 +63,7 @@ func smallest(t *testing.T, args ...string) (_ *exec.Cmd, dirs []string) {
 		}
 	}
 	cmd := exec.Command(os.Args[0], append(common, args...)...)
-	cmd.Env = append(os.Environ(), asProgram+"=1", "PANDAS_PYTHON="+os.Getenv("MILLRACE_PYTHON"))
+	cmd.Env = append(os.Environ(), asProgram+"=1", "PANDAS_PYTHON="+os.Getenv("MILLRACE_PYTHON"), "PYTHONPATH=../sdk/python/src")
 	return cmd, dirs
 }
 

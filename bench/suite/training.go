@@ -26,7 +26,13 @@ func training(s Sizes) []work.Row {
 		want = append(want, score.Median().In(work.Utilization(epoch)).AtLeast(97),
 			score.CPU().In(phase).Beside(bareRemote+withTLS).AtMost(1.5), written.In(phase).AtMost(0.02))
 	}
+	byGateway, batches := nearby(images), work.PythonBatches(images)
+	byGateway.Gateway, byGateway.NoMount = true, true
 	return []work.Row{
+		{
+			Name: "read_many", Needs: byGateway, DropCaches: true, Systems: systems{system.Disk(), layout(noWorker), noWorkerTLS()},
+			Work: work.Steps(work.Warm(images), work.Untimed(batches), batches), Targets: targets{timesDisk(0.9).On(noWorker + withTLS)},
+		},
 		row("loader", images, work.Train(images, epochs), systems{bareRemoteTLS()}, want...),
 		row("safetensors", model, work.LoadModel(model, "cold", "warm"), nil, score.BytesFetched(model.Bytes()).In("cold").AtMost(1.02)),
 	}

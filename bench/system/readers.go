@@ -61,6 +61,11 @@ func (in *Instance) startGateway(ctx context.Context, beside *harness.Process, h
 	g.Setenv(hostID, "MILLRACE_GATEWAY_S3_CREDENTIALS_FILE="+in.Site.Bucket.Credentials)
 	in.Watch(g)
 	in.Gateway = Gateway{S3: g.Address("s3"), WebHDFS: g.Address("webhdfs"), Socket: filepath.Join(g.Dir, "sock")}
+	if in.Cluster.Authority != nil {
+		if err := in.Run(ctx, "access", "grant", g.Name, "read", "/"); err != nil {
+			return err
+		}
+	}
 	return g.Launch(ctx)
 }
 

@@ -22,13 +22,22 @@ var readersScript string
 
 // PythonEpoch is Epoch by threads of python3, which cost more than this program's, as most readers do.
 // It compares only the sum of the lengths.
-func PythonEpoch(d rig.Dataset) Workload {
+func PythonEpoch(d rig.Dataset) Workload { return pythonEpoch("python3", d) }
+
+// PythonBatches is PythonEpoch by read_many, where a system has no files. The package must be on PYTHONPATH.
+func PythonBatches(d rig.Dataset) Workload { return pythonEpoch(TorchPython(), d) }
+
+func pythonEpoch(interpreter string, d rig.Dataset) Workload {
 	return func(ctx context.Context, t *Turn) error {
-		lines := []string{fmt.Sprint(Threads, len(d.Objects))}
-		for _, e := range t.extents(d, true) {
-			lines = append(lines, t.Path(e.object.Key))
+		socket, path := "", t.Path
+		if len(t.Roots) == 0 {
+			socket, path = t.Gateway.Socket, func(key string) string { return "/" + key }
 		}
-		return t.withPython(ctx, "python3", readersScript, func(p python) error {
+		lines := []string{fmt.Sprintf("%d %d %s", Threads, len(d.Objects), socket)}
+		for _, e := range t.extents(d, true) {
+			lines = append(lines, path(e.object.Key))
+		}
+		return t.withPython(ctx, interpreter, readersScript, func(p python) error {
 			if err := p.expect(strings.Join(lines, "\n"), "ready"); err != nil {
 				return err
 			}
